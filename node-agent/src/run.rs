@@ -14,7 +14,6 @@ use client::changes::{Change, follow_pods};
 use client::{EventRecorder, HttpSource};
 use futures_util::FutureExt as _;
 use k8s_openapi::api::core::v1::Node;
-use node_agent_host::capacity;
 use node_agent_network::cni::Cni;
 use node_agent_network::network::{self, NetworkError, PodNetwork};
 use node_agent_network::network_policy::{self, NetworkPolicies};
@@ -43,6 +42,7 @@ use crate::server::stats::{self, Sampler};
 use crate::server::streaming::Streaming;
 use crate::server::{self, ServeError, Server, image_sharing};
 use crate::volumes::{self, KubeletDir, VolumeManager, Volumes, local_report};
+use linux::capacity;
 use tasks::Tasks;
 
 /// Changes between a watch and its consumer.
@@ -341,7 +341,7 @@ pub async fn clean_up(config: &Config) -> Result<(), RunError> {
     runtime.shutdown(true).await?;
     dns::clean_up(&config.run_dir).await.map_err(failed(&config.run_dir))?;
     remove_checkpoint(&config.dir).map_err(failed(&config.dir))?;
-    node_agent_host::files::remove_all(&eviction::ballast::path(&config.dir)).map_err(failed(&config.dir))?;
+    linux::files::remove_all(&eviction::ballast::path(&config.dir)).map_err(failed(&config.dir))?;
     let network = Arc::new(PodNetwork::open(network_settings(config)).await?);
     let plugins = async { Cni::open(network.clone(), Options::default().network.plugins).await?.clean_up().await };
     plugins.await.map_err(NetworkError::from)?;
@@ -350,8 +350,8 @@ pub async fn clean_up(config: &Config) -> Result<(), RunError> {
     let services = service_proxy::clean_up(&agent).await.map_err(RunError::Services);
     let policies = network_policy::clean_up(&agent).await.map_err(|error| RunError::Network(error.into()));
     let pods_dir = config.pods_dir();
-    node_agent_host::mount_point::unmount_below(&pods_dir).map_err(failed(&pods_dir))?;
-    node_agent_host::files::remove_all(&pods_dir).map_err(failed(&pods_dir))?;
+    linux::mount_point::unmount_below(&pods_dir).map_err(failed(&pods_dir))?;
+    linux::files::remove_all(&pods_dir).map_err(failed(&pods_dir))?;
     layout::remove_root(&config.log_dir).map_err(failed(&config.log_dir))?;
     // The rest goes also where the packet filter gives no answer.
     services.and(policies)

@@ -245,8 +245,8 @@ impl Volumes {
         let (kubelet_dir, uid, pod_dir) = (self.kubelet_dir.clone(), uid.to_owned(), pod_dir.to_owned());
         let remove = move || {
             pod_view::remove(&kubelet_dir, &uid).map_err(VolumeError::io(&kubelet_dir.pod(&uid)))?;
-            node_agent_host::mount_point::unmount_below(&pod_dir).map_err(VolumeError::io(&pod_dir))?;
-            node_agent_host::files::remove_all(&pod_dir).map_err(VolumeError::io(&pod_dir))
+            linux::mount_point::unmount_below(&pod_dir).map_err(VolumeError::io(&pod_dir))?;
+            linux::files::remove_all(&pod_dir).map_err(VolumeError::io(&pod_dir))
         };
         blocking(remove).await
     }

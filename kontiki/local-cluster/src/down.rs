@@ -15,12 +15,12 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 use kontiki_access::{cluster::Cluster, clusters};
 use kontiki_host::process::Process;
+use linux::mountinfo;
 use nix::{
     fcntl::{Flock, FlockArg},
     mount::{MntFlags, umount2},
     sys::signal::Signal,
 };
-use node_agent_host::mountinfo;
 use sys::extents::shut_down;
 
 pub use crate::volumes::mounts_below;

@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use api::quantity::Quantity;
 use kontiki_access::cluster::{Cluster, Host};
-use node_agent_host::{capacity, cgroup_limit::Hierarchy};
+use linux::{capacity, cgroup_limit::Hierarchy};
 
 use crate::down;
 

@@ -7,8 +7,8 @@ use std::{
 };
 
 use kontiki_access::cluster::Cluster;
+use linux::mountinfo;
 use nix::sys::stat::{major, minor};
-use node_agent_host::mountinfo;
 use sys::loop_device::attached_file;
 
 /// Mount points below a directory with their filesystem types, the deepest and latest first.

@@ -8,7 +8,7 @@ use kontiki_access::{
     vip_record::{decode, encode, row},
 };
 use kontiki_pki::records;
-use node_agent::network::virtual_address::{self, VirtualAddress};
+use linux::virtual_address::{self, VirtualAddress};
 use store::{Proposal, Store};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;

@@ -1,6 +1,6 @@
 //! Checks of privileges and of the kernel: its version, namespaces, file systems and cgroups.
 
-use node_agent_host::mountinfo;
+use linux::mountinfo;
 
 use crate::{findings::Finding, host::Host, system::has_openrc};
 

@@ -7,7 +7,6 @@
 
 pub(crate) mod address_pool;
 mod advice;
-pub mod announce;
 pub mod cidr;
 mod diagnosis;
 mod firewall;
@@ -33,7 +32,6 @@ pub(crate) mod sysctl;
 pub(crate) mod targets;
 mod upkeep;
 pub(crate) mod veth;
-pub mod virtual_address;
 pub(crate) mod vxlan;
 pub mod wireguard;
 
@@ -44,6 +42,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use linux::netlink::Host;
 use netlink_packet_route::route::RouteProtocol;
 use nix::sys::socket::SockaddrStorage;
 use parking_lot::Mutex;
@@ -57,7 +56,6 @@ use cidr::Cidr;
 use firewall::Firewall;
 use host_ports::HostPort;
 use netfilter::Family;
-use netlink::Host;
 
 /// Marks the routes of Kontiki in the routing table, so that no other route is ever touched.
 const ROUTE_PROTOCOL: RouteProtocol = RouteProtocol::Other(75);
@@ -507,14 +505,6 @@ fn namespace_path(run_dir: &Path, uid: &str) -> PathBuf {
     run_dir.join("netns").join(uid)
 }
 
-/// Whether the kernel answered with `errno`.
-fn is_errno(error: &rtnetlink::Error, errno: nix::errno::Errno) -> bool {
-    match error {
-        rtnetlink::Error::NetlinkError(message) => message.raw_code() == -(errno as i32),
-        _ => false,
-    }
-}
-
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
@@ -572,7 +562,7 @@ pub(crate) mod tests {
     }
 
     pub(crate) async fn uplink(address: &str) {
-        let (handle, _connection) = netlink::open().unwrap();
+        let (handle, _connection) = linux::netlink::open().unwrap();
         handle.link().add(rtnetlink::LinkVeth::new("up0", "up1").build()).execute().await.unwrap();
         netlink::set_up(&handle, "up1").await.unwrap();
         let index = netlink::set_up(&handle, "up0").await.unwrap();

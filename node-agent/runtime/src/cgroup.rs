@@ -22,9 +22,9 @@ use std::{
 
 use crate::resources::{QosClass, Resources, Stats};
 pub(crate) use devices::{AllowedDevice, DeviceAccess};
+use linux::files::ignore_missing;
 pub(crate) use mounts::ControllerView;
 use mounts::Mounts;
-use node_agent_host::files::ignore_missing;
 pub use statistics::{DeviceIo, Statistics};
 
 /// How long a group with dying processes is waited for.
@@ -88,7 +88,7 @@ impl Cgroups {
                 io::Error::new(io::ErrorKind::InvalidInput, "the root cgroup must be a relative path without \"..\"");
             return Err(Error { path: relative.to_owned(), source: wrong });
         }
-        let mounts = Mounts::read().map_err(Error::at(node_agent_host::mountinfo::PATH))?;
+        let mounts = Mounts::read().map_err(Error::at(linux::mountinfo::PATH))?;
         let cgroups = Self { mounts, root: relative.to_owned() };
         for class in [QosClass::Guaranteed, QosClass::Burstable, QosClass::BestEffort] {
             let group = cgroups.class(class);

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use node_agent_host::files::remove_all;
+use linux::files::remove_all;
 
 use crate::image::{self, Images, PullPolicy};
 use crate::runtime::{self, AppArmor, ContainerOptions, ContainerSpec, ContainerState, Runtime, SandboxSpec, Security};

@@ -42,9 +42,7 @@ pub(crate) struct Checkpoint {
 pub fn remove_checkpoint(dir: &Path) -> io::Result<()> {
     node_agent_network::network::wireguard::forget_keys(&dir.join(crate::base::config::NETWORK_DIR))?;
     let path = dir.join(DIRECTORY);
-    [directory::set_aside_path(&path), path, dir.join(KEY)]
-        .iter()
-        .try_for_each(|it| node_agent_host::files::remove_all(it))
+    [directory::set_aside_path(&path), path, dir.join(KEY)].iter().try_for_each(|it| linux::files::remove_all(it))
 }
 
 fn pod_file(uid: &str) -> String {

@@ -5,7 +5,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use node_agent_host::files;
+use linux::files;
 use proto::kubelet::device_plugin::Allocation;
 use proto::kubelet::dra::ClaimedDevice;
 use serde::{Deserialize, Serialize};

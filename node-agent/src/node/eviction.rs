@@ -18,12 +18,12 @@ use std::time::Duration;
 use client::EventRecorder;
 use client::matching::is_tolerated;
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
-use node_agent_host::capacity::{self, Amounts};
 use node_agent_runtime::runtime::{QosClass, Resources, Runtime};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use linux::capacity::{self, Amounts};
 use pressure::{Monitor, Signal};
 pub(crate) use pressure::{Pressure, Pressures};
 use settings::{Reserved, Settings};

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::image_reference::Reference;
-use node_agent_host::capacity::{self, Amounts};
+use linux::capacity::{self, Amounts};
 use node_agent_runtime::image::volumes::mounted_images;
 use node_agent_runtime::image::{Error, Images};
 use node_agent_runtime::runtime::Runtime;

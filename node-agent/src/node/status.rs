@@ -21,7 +21,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Api;
 use kube::api::{Patch, PatchParams, PostParams};
-use node_agent_host::capacity::{self, huge_pages};
+use linux::capacity::{self, huge_pages};
 use node_agent_network::network::PodNetwork;
 use node_agent_network::network::monitor::{self, Health};
 use node_agent_runtime::image::Images;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use client::EventRecorder;
 use k8s_openapi::api::core::v1::Node;
-use node_agent_host::capacity::Amounts;
+use linux::capacity::Amounts;
 use node_agent_network::cni::Cni;
 use node_agent_network::network::PodNetwork;
 use node_agent_network::network_policy::NetworkPolicies;

@@ -18,8 +18,6 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
-use node_agent_host::capacity;
-use node_agent_host::capacity::Amounts;
 use node_agent_runtime::runtime::Runtime;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -30,6 +28,7 @@ use crate::node::eviction::{self, PodDiskUsage};
 use crate::pod;
 use crate::pod::table::PodTable;
 use crate::volumes::VolumeUsage;
+use linux::capacity::{self, Amounts};
 use rates::Rates;
 use sample::Sample;
 

@@ -7,7 +7,7 @@ use std::io;
 use std::os::unix::fs::{PermissionsExt, chown, lchown, symlink};
 use std::path::{Path, PathBuf};
 
-use node_agent_host::files::remove_all;
+use linux::files::remove_all;
 use rustix::fs::{CWD, RenameFlags};
 
 use super::payload::{File, Payload};

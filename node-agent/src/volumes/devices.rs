@@ -4,8 +4,8 @@ use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use linux::mount_point;
 use nix::mount::MsFlags;
-use node_agent_host::mount_point;
 use node_agent_runtime::runtime::BlockDevice;
 use rustix::fs::{CWD, FileType, Mode};
 

@@ -91,7 +91,7 @@ mod tests {
             let first = access();
             fs::set_permissions(&target, fs::Permissions::from_mode(0o701)).unwrap();
             let second = access();
-            node_agent_host::mount_point::unmount_below(dir.path()).unwrap();
+            linux::mount_point::unmount_below(dir.path()).unwrap();
             assert_eq!((first, second), (expected, (expected.0, 0o701)), "{source:?}");
         }
         assert!(set_up(&source(json!({ "medium": "Tape" })), Path::new("unused"), None, [None; 2]).is_err());
@@ -105,7 +105,7 @@ mod tests {
             let source = source(json!({ "medium": "Memory", "sizeLimit": limit }));
             set_up(&source, &target, None, [pod, Some(64 << 20)]).unwrap();
             let stat = rustix::fs::statvfs(&target).unwrap();
-            node_agent_host::mount_point::unmount_below(dir.path()).unwrap();
+            linux::mount_point::unmount_below(dir.path()).unwrap();
             assert_eq!(stat.f_blocks * stat.f_frsize, mebibytes << 20, "{limit}");
         }
     }

@@ -44,7 +44,7 @@ pub(super) fn mount(
     page_size: u64,
 ) -> io::Result<()> {
     fs::create_dir_all(target)?;
-    if node_agent_host::mount_point::is_mounted(target)? {
+    if linux::mount_point::is_mounted(target)? {
         return Ok(());
     }
     let mode = source.mode.and_then(|mode| u32::try_from(mode).ok()).map_or(DISK_MODE, |mode| mode & 0o1777);
@@ -86,11 +86,11 @@ mod tests {
     #[test]
     fn it_is_mounted_with_the_page_size_and_the_group() {
         let dir = tempfile::tempdir().unwrap();
-        let size = *node_agent_host::capacity::huge_pages().keys().next().expect("this test needs hugetlbfs");
+        let size = *linux::capacity::huge_pages().keys().next().expect("this test needs hugetlbfs");
         let target = dir.path().join("pages");
         mount(&source("HugePages"), &target, Some(77), size).unwrap();
         let metadata = fs::metadata(&target).unwrap();
-        node_agent_host::mount_point::unmount_below(dir.path()).unwrap();
+        linux::mount_point::unmount_below(dir.path()).unwrap();
         assert_eq!((metadata.blksize(), metadata.gid(), metadata.mode() & 0o7777), (size, 77, 0o2777));
     }
 }

@@ -7,8 +7,8 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use linux::{mount_point, mountinfo};
 use nix::mount::{MntFlags, MsFlags};
-use node_agent_host::{mount_point, mountinfo};
 use parking_lot::Mutex;
 
 /// The path in drivers' manifests.

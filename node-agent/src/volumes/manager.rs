@@ -426,10 +426,10 @@ impl CleanUp {
 
     /// Detaches what is still mounted. It deletes only the volumes that end with their pods.
     pub(crate) fn finish(self) -> io::Result<()> {
-        node_agent_host::files::remove_all(self.guards.dir())?;
+        linux::files::remove_all(self.guards.dir())?;
         for staging in self.operations.stagings() {
             for path in self.operations.targets(&staging).iter().chain([&staging]) {
-                node_agent_host::mount_point::detach(&self.directory.join(path))?;
+                linux::mount_point::detach(&self.directory.join(path))?;
             }
         }
         for pod in std::fs::read_dir(&self.pods_dir).into_iter().flatten().flatten() {

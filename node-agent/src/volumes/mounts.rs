@@ -4,7 +4,7 @@ use std::os::fd::OwnedFd;
 use std::path::{Component, Path, PathBuf};
 
 use k8s_openapi::api::core::v1::{Container, HostPathVolumeSource, Pod, Volume, VolumeMount};
-use node_agent_host::mountinfo;
+use linux::mountinfo;
 use node_agent_runtime::runtime::{Mount, Propagation};
 
 use super::{Directories, atomic_writer, declared, fs_group, host_path, is_api_data, sub_path};

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use client::storage::CsiVolume;
 use futures_util::future::BoxFuture;
 use k8s_openapi::api::core::v1::{GitRepoVolumeSource, PersistentVolumeSpec, Pod};
-use node_agent_host::mount_point;
+use linux::mount_point;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 

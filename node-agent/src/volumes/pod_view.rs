@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::Volume;
-use node_agent_host::{files, mount_point};
+use linux::{files, mount_point};
 
 use super::kubelet_dir::create_private;
 use super::{KubeletDir, VolumeError};

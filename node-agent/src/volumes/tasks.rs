@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use kontiki_api::local_storage::{Form, is_handle};
 use kontiki_api::node_storage::{Outcome, Task};
-use node_agent_host::{files::remove_all, mount_point};
+use linux::{files::remove_all, mount_point};
 use node_agent_runtime::runtime::Runtime;
 use tokio::runtime::Handle;
 

@@ -50,7 +50,7 @@ impl Fixture {
 
 impl Drop for Fixture {
     fn drop(&mut self) {
-        node_agent_host::mount_point::unmount_below(self.dir.path()).unwrap();
+        linux::mount_point::unmount_below(self.dir.path()).unwrap();
     }
 }
 

@@ -46,7 +46,7 @@ mod tests {
         std::fs::write(target.join("file"), "secret").unwrap();
         mount(&target, None, 0o777, 0).unwrap();
         assert!(target.join("file").exists(), "a second mount would hide the first");
-        node_agent_host::mount_point::unmount_below(dir.path()).unwrap();
+        linux::mount_point::unmount_below(dir.path()).unwrap();
         assert!(!target.join("file").exists());
     }
 }

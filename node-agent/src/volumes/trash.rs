@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use node_agent_host::capacity::Amounts;
+use linux::capacity::Amounts;
 use tokio::time::Instant;
 
 use super::plugins::local::pool::{Pool, trash::TICK};

@@ -67,7 +67,7 @@ fn propagation_gets_a_warning_from_a_private_mount_and_none_from_the_kubelet_dir
         let host = Host::new();
         let (private, none) = (host.dir.path().join("private"), None::<&str>);
         fs::create_dir(&private).unwrap();
-        node_agent_host::mount_point::bind(&private, &private).unwrap();
+        linux::mount_point::bind(&private, &private).unwrap();
         nix::mount::mount(none, &private, none, nix::mount::MsFlags::MS_PRIVATE, none).unwrap();
         let mut container = demo(&["serve"]);
         let mount =
@@ -82,7 +82,7 @@ fn propagation_gets_a_warning_from_a_private_mount_and_none_from_the_kubelet_dir
         let said = |part: &str| host.api.events("a", "message").iter().any(|text| text.contains(part));
         host.until("a", "ready and warned", |pod| is_ready(pod) && said(&fix)).await;
         assert!(!said("volume \"pods\""));
-        node_agent_host::mount_point::detach(&private).unwrap();
+        linux::mount_point::detach(&private).unwrap();
         host.end().await;
     });
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::response::Response;
 use http::Uri;
-use node_agent_host::mount_point;
+use linux::mount_point;
 use serde_json::{Value, json};
 
 use super::devices::{contains, field, fields, unary};

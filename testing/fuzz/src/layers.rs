@@ -220,7 +220,7 @@ fn unpacks(layers: &[Vec<u8>]) -> Option<()> {
         Some(())
     };
     let result = std::thread::scope(|scope| scope.spawn(confined).join());
-    node_agent_host::files::remove_all(root.path()).expect("whatever was unpacked can be removed");
+    linux::files::remove_all(root.path()).expect("whatever was unpacked can be removed");
     result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 

@@ -23,7 +23,6 @@ mod tokens;
 use accounts::protocol;
 use apimachinery::{object, value};
 use input::Parser;
-use nodes as network;
 use nodes as pod_health;
 use proxy as route_table;
 use tokens as request;

@@ -1,7 +1,5 @@
 //! The messages between nodes: the datagrams about reachability, and the Ethernet frames of load balancers.
 
-#[path = "../../../node-agent/network/src/network/announce.rs"]
-pub(crate) mod announce;
 #[rustfmt::skip]
 #[path = "../../../node-agent/network/src/load_balancer/election.rs"]
 mod election;
@@ -41,7 +39,7 @@ pub(crate) const FRAMES: Parser = Parser {
             let claims = vec![Claim { address, preference: Preference::Full, epoch: 7 }; 2];
             let mut all = frames::heartbeat(BROADCAST, &Heartbeat { node: "w1".to_owned(), mac: MAC, address, claims });
             all.extend(frames::request((MAC, address), BROADCAST, address));
-            all.push(announce::announcement(MAC, address));
+            all.push(linux::announce::announcement(MAC, address));
             all
         };
         [of_family([10, 0, 0, 1].into()), of_family([0xfd; 16].into())].concat()

@@ -22,7 +22,7 @@ const EDGES: &str = "
     corefile:;
     demo:;
     differential: testing;
-    fuzz: apimachinery corefile node-agent-host;
+    fuzz: apimachinery corefile linux;
     ingress: apimachinery client kontiki-api sys;
     kontiki: api client kontiki-access kontiki-admin kontiki-agent kontiki-allocator kontiki-chaos kontiki-config
         kontiki-host kontiki-inspect kontiki-local-cluster kontiki-master kontiki-pki kontiki-preflight kontiki-proxy
@@ -34,24 +34,24 @@ const EDGES: &str = "
     kontiki-allocator:;
     kontiki-api: apimachinery;
     kontiki-backup: kontiki-host kontiki-pki;
-    kontiki-chaos: api client node-agent kontiki-access kontiki-admin kontiki-host kontiki-local-cluster kontiki-proxy node-agent-host proto;
+    kontiki-chaos: api client node-agent kontiki-access kontiki-admin kontiki-host kontiki-local-cluster kontiki-proxy linux proto;
     kontiki-config: apimachinery kontiki-agent kontiki-host kontiki-master;
     kontiki-host: apimachinery;
     kontiki-inspect: api client node-agent ingress kontiki-access kontiki-admin kontiki-api kontiki-host scheduler store;
     kontiki-local-cluster: api apiserver client controllers kontiki-access kontiki-admin kontiki-agent kontiki-config
-        kontiki-host kontiki-master kontiki-pki kontiki-preflight kontiki-proxy node-agent node-agent-host sys;
+        kontiki-host kontiki-master kontiki-pki kontiki-preflight kontiki-proxy node-agent linux sys;
     kontiki-master: api apiserver client controllers ingress kontiki-access kontiki-host kontiki-pki node-agent proto
-        scheduler store kontiki-api kontiki-backup kontiki-upgrade node-agent-host sys;
+        scheduler store kontiki-api kontiki-backup kontiki-upgrade linux sys;
     kontiki-pki: api apiserver client kontiki-host store;
-    kontiki-preflight: apimachinery node-agent-host;
+    kontiki-preflight: apimachinery linux;
     kontiki-proxy: client ingress kontiki-access kontiki-host kontiki-pki;
     kontiki-shim:;
     kontiki-simulate: api apimachinery client kontiki-access kontiki-host;
     kontiki-upgrade: kontiki-access kontiki-host store;
-    node-agent: apimachinery client kontiki-api node-agent-host node-agent-network node-agent-runtime sys proto;
-    node-agent-host:;
-    node-agent-network: apimachinery client corefile node-agent-host sys node-agent-wireguard;
-    node-agent-runtime: apimachinery node-agent-host sys tls-verifier;
+    node-agent: apimachinery client kontiki-api linux node-agent-network node-agent-runtime sys proto;
+    linux:;
+    node-agent-network: apimachinery client corefile linux sys node-agent-wireguard;
+    node-agent-runtime: apimachinery linux sys tls-verifier;
     sys:;
     node-agent-wireguard: apimachinery;
     proto:;

@@ -14,8 +14,8 @@ use anyhow::{Context as _, Result, ensure};
 use kontiki_access::cluster::Cluster;
 use kontiki_host::process::Process;
 use kontiki_local_cluster::down;
+use linux::mountinfo::{self, Mount};
 use nix::unistd::{AccessFlags, access};
-use node_agent_host::mountinfo::{self, Mount};
 use serde::{Deserialize, Serialize};
 
 /// A few pages: whatever a process needs next, it does not get.

@@ -18,12 +18,12 @@ use anyhow::{Context as _, Result, bail, ensure};
 use kontiki_access::cluster::Cluster;
 use kontiki_host::{files, process::Process};
 use kontiki_local_cluster::{power, up::start};
+use linux::files::remove_all;
 use nix::{
     errno::Errno,
     fcntl::{Flock, FlockArg},
     sys::signal::Signal,
 };
-use node_agent_host::files::remove_all;
 use serde::{Deserialize, Serialize};
 
 use super::{

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use clap::Args;
 use kontiki_host::memory::{BUDGET_MIN, default_budget, parse_budget, reservation_files};
-use node_agent_host::{capacity, cgroup_limit};
+use linux::{capacity, cgroup_limit};
 
 use super::ServerArgs;
 

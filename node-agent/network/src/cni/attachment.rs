@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use apimachinery::view::View as _;
 use k8s_openapi::api::core::v1::Pod;
-use node_agent_host::files::{ignore_missing, remove_all};
+use linux::files::{ignore_missing, remove_all};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 

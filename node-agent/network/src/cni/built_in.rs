@@ -8,7 +8,7 @@ use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::time::Duration;
 
-use node_agent_host::files::write_atomically;
+use linux::files::write_atomically;
 use parking_lot::Mutex;
 use tokio::net::unix::pipe;
 

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use node_agent_host::files::read_configuration;
+use linux::files::read_configuration;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 

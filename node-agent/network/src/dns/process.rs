@@ -88,7 +88,7 @@ async fn serve(first: UnixStream) -> io::Result<()> {
 fn listen(run_dir: &Path) -> io::Result<(UnixListener, u64)> {
     let directory = File::open(run_dir)?;
     let new = short_path(&directory, &format!("{SOCKET}.new"));
-    node_agent_host::files::remove_all(&new)?;
+    linux::files::remove_all(&new)?;
     let listener = UnixListener::bind(&new)?;
     let inode = new.metadata()?.ino();
     std::fs::rename(new, short_path(&directory, SOCKET))?;

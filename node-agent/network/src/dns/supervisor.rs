@@ -263,5 +263,5 @@ pub async fn clean_up(run_dir: &Path) -> io::Result<()> {
     if let Ok((handle, _)) = helper_process::connect(run_dir, SOCKET).await {
         handle.kill().await;
     }
-    [SOCKET, LOG].iter().try_for_each(|name| node_agent_host::files::remove_all(&run_dir.join(name)))
+    [SOCKET, LOG].iter().try_for_each(|name| linux::files::remove_all(&run_dir.join(name)))
 }

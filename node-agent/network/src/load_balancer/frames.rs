@@ -9,8 +9,9 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use linux::announce::icmpv6_frame;
+
 use super::election::{Claim, Heartbeat, Preference};
-use crate::network::announce::icmpv6_frame;
 
 /// An Ethernet address.
 pub(super) type Mac = [u8; 6];
@@ -144,7 +145,7 @@ pub(super) fn reply(own: Mac, address: IpAddr, to: &Neighbour) -> Option<Vec<u8>
         (IpAddr::V4(address), IpAddr::V4(asker)) => Some(arp(ARP_REPLY, (own, address), (to.mac, asker))),
         // Duplicate address detection is answered to all nodes.
         (IpAddr::V6(_), IpAddr::V6(asker)) if asker.is_unspecified() => {
-            Some(crate::network::announce::announcement(own, address))
+            Some(linux::announce::announcement(own, address))
         }
         (IpAddr::V6(address), IpAddr::V6(asker)) => {
             let header = [ADVERTISEMENT, 0, 0, 0, SOLICITED_OVERRIDE, 0, 0, 0];
@@ -218,7 +219,7 @@ mod tests {
             assert_eq!(question, Neighbour { mac: OTHER, address: asker, asks_for: Some(address) });
             let statement = Some(Neighbour { mac: OWN, address, asks_for: None });
             assert_eq!(parse_neighbour(&reply(OWN, address, &question).unwrap()), statement);
-            assert_eq!(parse_neighbour(&crate::network::announce::announcement(OWN, address)), statement);
+            assert_eq!(parse_neighbour(&linux::announce::announcement(OWN, address)), statement);
             assert!((0..42).all(|length| parse_neighbour(&frame[..length]).is_none()));
         }
     }

@@ -8,6 +8,7 @@ use std::net::{IpAddr, Ipv6Addr, UdpSocket};
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::time::{Duration, Instant};
 
+use linux::announce::{Link, announcement};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{AddressFamily, Protocol, RecvFlags, SendFlags, SocketFlags, SocketType, eth};
 use sys::packet;
@@ -15,7 +16,6 @@ use tokio::sync::watch;
 
 use super::election::{Action, Claim, Election, Heartbeat, Standing};
 use super::frames::{self, Mac};
-use crate::network::announce::{Link, announcement};
 
 const TICK: Duration = Duration::from_millis(25);
 /// A longer turn of the loop is a stall of this thread, and does not count as the peers' silence.

@@ -11,6 +11,7 @@ use client::event_recorder::{Event, Severity};
 use client::load_balancer::EXCLUDE_LABEL;
 use futures_util::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Node, ObjectReference, Pod};
+use linux::announce::{Interfaces, Link};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -18,7 +19,6 @@ use super::election::{Preference, Standing};
 use super::speaker::{self, Orders, Report};
 use super::{Balancers, host_ports};
 use crate::network::PodNetwork;
-use crate::network::announce::{Interfaces, Link};
 
 /// How often the node's own condition is read while there are Services.
 const PERIOD: Duration = Duration::from_millis(250);

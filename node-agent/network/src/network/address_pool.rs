@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use node_agent_host::files::write_atomically;
+use linux::files::write_atomically;
 use serde::{Deserialize, Serialize};
 
 use super::cidr::Cidr;

@@ -16,7 +16,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use apimachinery::collect::CollectMap as _;
-use node_agent_host::files::write_atomically;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -27,6 +26,7 @@ use super::netfilter::nf_tables::Batch;
 use super::netfilter::{Family, Socket};
 use super::wireguard::Filter;
 use super::{Settings, families, own_addresses, sysctl, veth, vxlan};
+use linux::files::write_atomically;
 use rules::Rules;
 
 /// The format of `host-ports.json`.

@@ -50,7 +50,7 @@ pub(crate) fn remove(path: &Path) -> io::Result<()> {
     if is_namespace(path) {
         nix::mount::umount2(path, MntFlags::MNT_DETACH)?;
     }
-    node_agent_host::files::remove_all(path)
+    linux::files::remove_all(path)
 }
 
 /// Whether a namespace is bound to `path`, and not just a left-over file.

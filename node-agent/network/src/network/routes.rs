@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use linux::netlink::{Host, is_errno};
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::route::{
     RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteScope, RouteType,
@@ -14,8 +15,7 @@ use rtnetlink::packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_REQUEST};
 
 use super::cidr::Cidr;
 use super::netfilter::Family;
-use super::netlink::Host;
-use super::{NetworkError, ROUTE_PROTOCOL, is_errno};
+use super::{NetworkError, ROUTE_PROTOCOL};
 
 /// Higher than that of any usual route, so that those take precedence.
 const FALLBACK_METRIC: u32 = 1 << 20;

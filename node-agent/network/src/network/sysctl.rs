@@ -94,7 +94,7 @@ fn ensure_at(path: &str, value: &str) -> io::Result<()> {
         true => Ok(()),
         false => std::fs::write(path, value),
     });
-    node_agent_host::files::ignore_missing(result)
+    linux::files::ignore_missing(result)
         .map_err(|error| io::Error::new(error.kind(), format!("cannot set {path} to {value}: {error}")))
 }
 

@@ -49,7 +49,7 @@ pub(super) fn tunnelled(run_dir: &FilePath) -> BTreeSet<Ipv4Addr> {
 }
 
 pub(super) fn forget_tunnels(run_dir: &FilePath) -> io::Result<()> {
-    node_agent_host::files::remove_all(&run_dir.join(TUNNELLED))
+    linux::files::remove_all(&run_dir.join(TUNNELLED))
 }
 
 impl PodNetwork {

@@ -10,14 +10,14 @@ use std::os::fd::AsRawFd;
 use std::path::Path;
 
 use futures_util::TryStreamExt;
+use linux::netlink::{Host, is_errno};
 use netlink_packet_route::address::{AddressHeaderFlags, AddressScope};
 use netlink_packet_route::link::{InfoData, InfoVeth, LinkAttribute};
 use netlink_packet_route::route::RouteScope;
 use rtnetlink::{Handle, LinkMessageBuilder, LinkUnspec, LinkVeth, NeighbourMessageBuilder, RouteMessageBuilder};
 use sha2::{Digest, Sha256};
 
-use super::netlink::Host;
-use super::{NetworkError, ROUTE_PROTOCOL, is_errno, netns, sysctl};
+use super::{NetworkError, ROUTE_PROTOCOL, netns, sysctl};
 
 /// The hardware address of every host end; pods know it as their gateway's.
 const HOST_MAC: [u8; 6] = [0xee; 6];

@@ -8,6 +8,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV4};
 
+use linux::{
+    announce::checksum,
+    netlink::{Host, assignments, is_errno},
+};
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::link::{InfoData, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
 use netlink_packet_route::neighbour::{
@@ -16,9 +20,8 @@ use netlink_packet_route::neighbour::{
 use nix::errno::Errno;
 use rtnetlink::{LinkUnspec, LinkVxlan, NeighbourMessageBuilder};
 
-use super::announce::checksum;
-use super::netlink::{Host, assignments, find_link};
-use super::{NetworkError, is_errno, sysctl, veth};
+use super::netlink::find_link;
+use super::{NetworkError, sysctl, veth};
 
 /// The UDP port: Linux's default, which flannel and k3s use too.
 pub(crate) const PORT: u16 = 8472;

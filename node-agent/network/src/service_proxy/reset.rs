@@ -10,12 +10,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
+use linux::announce::checksum;
 use parking_lot::Mutex;
 use rustix::net::{AddressFamily, SendFlags, SocketFlags, SocketType, ipproto};
 
 use super::frontends::Protocol;
 use super::kernel::{discard, resetting};
-use crate::network::announce::checksum;
 use crate::network::netfilter::conntrack::Flow;
 use crate::network::netfilter::nf_tables::{Batch, Hook, Register, Step};
 use crate::network::netfilter::{Family, Socket, octets};

@@ -60,7 +60,7 @@ fn on_a_host<F: Future<Output = ()>>(test: impl FnOnce(Settings) -> F + Send + '
 
 /// An uplink with a default route, as every node has one.
 async fn uplink() {
-    let (handle, _connection) = netlink::open().unwrap();
+    let (handle, _connection) = linux::netlink::open().unwrap();
     handle.link().add(rtnetlink::LinkVeth::new("up0", "up1").build()).execute().await.unwrap();
     netlink::set_up(&handle, "up1").await.unwrap();
     netlink::set_up(&handle, "lo").await.unwrap();

@@ -208,7 +208,7 @@ mod tests {
     #[test]
     fn the_kernel_takes_the_program_and_obeys_it() {
         testing::require_root();
-        let mounts = node_agent_host::mountinfo::read().unwrap();
+        let mounts = linux::mountinfo::read().unwrap();
         let unified =
             mounts.iter().find(|mount| mount.file_system == "cgroup2").expect("this test needs a cgroup2 mount");
         let group = unified.point.join(format!("kontiki-test-devices-{}", std::process::id()));

@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use node_agent_host::mountinfo::{self, Mount};
+use linux::mountinfo::{self, Mount};
 
 use super::Version;
 

@@ -18,7 +18,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use node_agent_host::files;
+use linux::files;
 use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
 use zstd::stream::{read::Decoder, write::Encoder};
 

@@ -23,7 +23,7 @@ use std::{
     time::Duration,
 };
 
-use node_agent_host::files;
+use linux::files;
 use parking_lot::Mutex;
 
 use super::{

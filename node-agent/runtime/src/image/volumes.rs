@@ -6,7 +6,7 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-use node_agent_host::files;
+use linux::files;
 
 use super::{
     Image,

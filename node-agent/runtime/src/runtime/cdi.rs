@@ -276,7 +276,7 @@ fn read_all(directory: &Path, problems: &mut Vec<String>) -> Vec<Specification> 
 }
 
 fn read(file: &Path, is_json: bool) -> Result<Specification, String> {
-    let text = node_agent_host::files::read_configuration(file).map_err(|error| error.to_string())?;
+    let text = linux::files::read_configuration(file).map_err(|error| error.to_string())?;
     let text = text.trim_start_matches('\u{feff}');
     match is_json {
         true => serde_json::from_str(text).map_err(|error| error.to_string()),

@@ -8,7 +8,7 @@ use std::{
 };
 
 use jiff::Timestamp;
-use node_agent_host::files;
+use linux::files;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{

@@ -8,8 +8,8 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
+use linux::files;
 use nix::mount::{MntFlags, MsFlags};
-use node_agent_host::files;
 
 use super::{
     ContainerState, Error, QosClass, Resources, Runtime, SandboxOptions, SandboxSpec, blocking,

@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
 };
 
-use node_agent_host::{capacity, files};
+use linux::{capacity, files};
 use ring::digest;
 
 use super::{

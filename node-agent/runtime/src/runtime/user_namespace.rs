@@ -14,8 +14,8 @@ use std::{
     time::Duration,
 };
 
+use linux::files;
 use nix::mount::MsFlags;
-use node_agent_host::files;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, BufReader};
 

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use apimachinery::collect::CollectMap as _;
 use bytes::Bytes;
-use node_agent_host::files::remove_all;
+use linux::files::remove_all;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;

@@ -79,7 +79,7 @@ pub(crate) async fn remove_sockets(directory: &Path) -> io::Result<()> {
     }
     for entry in fs::read_dir(directory)?.flatten() {
         if entry.file_type().is_ok_and(|kind| kind.is_socket()) {
-            node_agent_host::files::remove_all(&entry.path())?;
+            linux::files::remove_all(&entry.path())?;
         }
     }
     Ok(())

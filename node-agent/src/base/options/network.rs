@@ -58,7 +58,7 @@ impl NetworkOptions {
 }
 
 fn readable_file(text: &str) -> Result<PathBuf, String> {
-    match node_agent_host::files::read_configuration(Path::new(text)) {
+    match linux::files::read_configuration(Path::new(text)) {
         Ok(_) => Ok(text.into()),
         Err(error) => Err(format!("{error}; name a file in the format of resolv.conf, or /dev/null for none")),
     }

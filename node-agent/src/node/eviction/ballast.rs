@@ -9,8 +9,10 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use client::event_recorder::Severity;
-use node_agent_host::capacity::{self, Amounts};
-use node_agent_host::files::remove_all;
+use linux::{
+    capacity::{self, Amounts},
+    files::remove_all,
+};
 use rustix::fs::FallocateFlags;
 
 use super::pressure::Signal;

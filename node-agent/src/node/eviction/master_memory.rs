@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::{Api, ListParams};
-use node_agent_host::{capacity, files};
+use linux::{capacity, files};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{INTERVAL, Inputs, Signal, limit_pods, usage};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use apimachinery::quantity::Quantity;
 use client::event_recorder::{Event, Severity, node_reference};
 use k8s_openapi::api::core::v1::Pod;
-use node_agent_host::capacity;
+use linux::capacity;
 use tokio::time::Instant;
 
 use super::pressure::{self, Level, Monitor, Pressure, Shortage, Signal};

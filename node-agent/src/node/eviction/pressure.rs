@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use apimachinery::collect::CollectMap as _;
-use node_agent_host::capacity::Amounts;
+use linux::capacity::Amounts;
 use tokio::time::Instant;
 
 /// Something that the node can run out of, in the order in which shortages are relieved.

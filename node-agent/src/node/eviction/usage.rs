@@ -9,9 +9,11 @@ use apimachinery::collect::CollectMap as _;
 use apimachinery::quantity::Quantity;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
-use node_agent_host::deleted_files::DeletedFiles;
-use node_agent_host::disk_usage::{self, DiskUsage};
-use node_agent_host::mountinfo::Mount;
+use linux::{
+    deleted_files::DeletedFiles,
+    disk_usage::{self, DiskUsage},
+    mountinfo::Mount,
+};
 use node_agent_runtime::image::volumes::DECLARED_DIR;
 use node_agent_runtime::runtime::{ContainerState, ContainerStatus, Runtime};
 
@@ -249,7 +251,7 @@ mod tests {
             ("/lib/claims/u", "/data", [0; 3]),
             ("/", "/dev/shm", [0; 3]),
         ] {
-            let mounts = node_agent_host::mountinfo::parse(format!("1 0 8:1 {root} {point} rw - ext4 a rw").as_bytes());
+            let mounts = linux::mountinfo::parse(format!("1 0 8:1 {root} {point} rw - ext4 a rw").as_bytes());
             let mut usage = PodDiskUsage { volumes: [("v".to_owned(), 0)].into(), ..PodDiskUsage::default() };
             usage.containers.insert("a".to_owned(), ContainerDiskUsage { written: 0, logs: 0 });
             add_deleted(&mut usage, "u", "a", &mounts[0], 1);

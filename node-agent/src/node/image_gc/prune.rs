@@ -10,7 +10,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-use node_agent_host::files;
+use linux::files;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::UnixListener;
 

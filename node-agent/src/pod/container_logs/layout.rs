@@ -8,7 +8,7 @@ use std::os::unix::fs::{DirBuilderExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use node_agent_host::files::remove_all;
+use linux::files::remove_all;
 use node_agent_runtime::runtime::ContainerStatus;
 use rustix::fs::{CWD, Mode, OFlags, RenameFlags, ResolveFlags, openat2, renameat_with};
 
@@ -215,7 +215,7 @@ mod tests {
         fs::create_dir(&var_log).unwrap();
         nix::mount::mount(Some("tmpfs"), &var_log, Some("tmpfs"), nix::mount::MsFlags::empty(), None::<&str>).unwrap();
         let (moved, left) = (place(&pod_dir, Some(&var_log)), names(&var_log.join(PODS)));
-        node_agent_host::mount_point::detach(&var_log).unwrap();
+        linux::mount_point::detach(&var_log).unwrap();
         assert_eq!(moved.unwrap_err().kind(), io::ErrorKind::CrossesDevices);
         assert!(left.is_empty() && pod_dir.join("c/1.log").exists());
     }

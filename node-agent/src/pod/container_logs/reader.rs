@@ -241,7 +241,7 @@ mod tests {
 
             // The file, the container's directory, and the pod's.
             for (planted, target) in real.ancestors().zip(other.join("c/0.log").ancestors()).take(3) {
-                node_agent_host::files::remove_all(planted).unwrap();
+                linux::files::remove_all(planted).unwrap();
                 symlink(target, planted).unwrap();
                 assert!(refusal(&path).contains("symbolic link"), "{planted:?}");
                 assert_eq!(drain(&mut follower), "", "{planted:?}");

@@ -9,7 +9,7 @@ use std::{fs, io};
 
 use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::Pod;
-use node_agent_host::files::remove_all;
+use linux::files::remove_all;
 use node_agent_runtime::runtime::Runtime;
 
 use super::{layout, rotated_logs};

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::Pod;
-use node_agent_host::files::remove_all;
+use linux::files::remove_all;
 
 use super::Worker;
 use crate::pod::container_logs::layout;

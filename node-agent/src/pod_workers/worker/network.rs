@@ -5,8 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
-use node_agent_host::files::read_configuration;
-use node_agent_host::files::write_atomically;
+use linux::files::{read_configuration, write_atomically};
 use node_agent_network::network::{PodAddress, host_ports};
 
 use super::report::Reported;

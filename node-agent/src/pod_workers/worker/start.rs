@@ -281,7 +281,7 @@ impl Worker {
             let path = self.message_path(&record.name, record.attempt);
             let log = record.log_path.clone();
             let read = tokio::task::spawn_blocking(move || {
-                let message = node_agent_host::files::read_end(&path, limit).unwrap_or_default();
+                let message = linux::files::read_end(&path, limit).unwrap_or_default();
                 match message.is_empty() && falls_back {
                     true => crate::pod::container_logs::reader::last_lines(&log, limit.min(MESSAGE_FROM_LOG_MAX))
                         .unwrap_or_default(),

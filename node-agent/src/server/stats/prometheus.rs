@@ -2,7 +2,7 @@
 
 use client::exposition::Exposition;
 use jiff::Timestamp;
-use node_agent_host::capacity::Amounts;
+use linux::capacity::Amounts;
 
 use super::Disks;
 use super::network::Interface;

@@ -4,7 +4,7 @@
 
 use apimachinery::view::{Any, List, View as _};
 use jiff::Timestamp;
-use node_agent_host::capacity::Amounts;
+use linux::capacity::Amounts;
 use serde_json::{Value, json};
 
 use super::Disks;

@@ -15,7 +15,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use node_agent_host::files::{remove_all, write_atomically};
+use linux::files::{remove_all, write_atomically};
 use node_agent_runtime::runtime::Deadline;
 
 use crate::volumes::plugin::{Cutoff, sha256};

@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use node_agent_host::files;
+use linux::files;
 use serde::{Deserialize, Serialize};
 
 use crate::volumes::kubelet_dir::create_private;

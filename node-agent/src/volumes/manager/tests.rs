@@ -100,7 +100,7 @@ impl Fixture {
 
 impl Drop for Fixture {
     fn drop(&mut self) {
-        node_agent_host::mount_point::unmount_below(self.dir.path()).unwrap();
+        linux::mount_point::unmount_below(self.dir.path()).unwrap();
     }
 }
 
@@ -181,7 +181,7 @@ async fn data_survives_a_plugin_that_does_not_unmount() {
     std::fs::write(data.path().join("rows"), "1").unwrap();
     fixture.mount("a", spec("data", "ReadWriteOnce")).await.unwrap();
     let target = fixture.dir.path().join("kubelet/pods/a/volumes/example.com~test/data/mount");
-    node_agent_host::mount_point::bind(data.path(), &target).unwrap();
+    linux::mount_point::bind(data.path(), &target).unwrap();
     assert!(fixture.release("a").await.unwrap_err().to_string().contains("is still mounted"));
     fixture.operations.remove_pod_directory("a").await;
     assert!(target.join("rows").exists());

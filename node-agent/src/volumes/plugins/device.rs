@@ -6,8 +6,8 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use linux::mount_point;
 use nix::mount::MsFlags;
-use node_agent_host::mount_point;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 

@@ -11,11 +11,9 @@ use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{GitRepoVolumeSource, Pod};
+use linux::{disk_usage, files::remove_all, mount_point};
 use nix::mount::MsFlags;
 use nix::sched::CloneFlags;
-use node_agent_host::disk_usage;
-use node_agent_host::files::remove_all;
-use node_agent_host::mount_point;
 
 use super::program::Program;
 use super::{id_by_name, on_thread, unmet};

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{ISCSIPersistentVolumeSource, Pod};
-use node_agent_host::mount_point;
+use linux::mount_point;
 use node_agent_network::locks::Locks;
 
 use super::program::Program;
@@ -211,7 +211,7 @@ impl Target {
         let own = self.lun_record();
         if entries(&self.records).any(|record| record != own && name_of(&record).starts_with("lun ")) {
             self.delete_disk()?;
-            return node_agent_host::files::remove_all(&own).map_err(VolumeError::io(&own));
+            return linux::files::remove_all(&own).map_err(VolumeError::io(&own));
         }
         for record in entries(&self.records) {
             if let Some(portal) = name_of(&record).strip_prefix("login ") {
@@ -223,7 +223,7 @@ impl Target {
                 self.node(&portal, &["-o", "delete"], &[0, NOT_FOUND])?;
             }
         }
-        node_agent_host::files::remove_all(&self.records).map_err(VolumeError::io(&self.records))
+        linux::files::remove_all(&self.records).map_err(VolumeError::io(&self.records))
     }
 }
 

@@ -16,9 +16,9 @@ use std::path::Path;
 use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::local_storage::{self, DRIVER, Form};
-use node_agent_host::mount_point;
 use tokio_util::sync::CancellationToken;
 
+use linux::mount_point;
 use pool::{Pool, Volume};
 
 use super::loop_device::LoopDevice;
@@ -105,7 +105,7 @@ impl Plugin for Local {
             let statistics = crate::volumes::statistics::of_volume(&target, volume.form == Form::Block);
             let mut statistics = statistics.map_err(VolumeError::io(&target))?;
             if volume.form == Form::Directory {
-                let usage = node_agent_host::disk_usage::of_tree(&volume.path());
+                let usage = linux::disk_usage::of_tree(&volume.path());
                 (statistics.bytes.used, statistics.inodes.used) =
                     (usage.bytes.unsigned_abs(), usage.inodes.unsigned_abs());
             }

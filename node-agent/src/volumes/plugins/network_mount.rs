@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{CephFSPersistentVolumeSource, GlusterfsPersistentVolumeSource, NFSVolumeSource};
 use kontiki_api::shared_storage::{Engine, Share};
-use node_agent_host::mount_point;
+use linux::mount_point;
 
 use super::program::Program;
 use super::{check_characters, on_thread, short_hash, unmet};
@@ -76,7 +76,7 @@ impl Source {
                 let path = config.run_dir.join(format!("ceph-{}.key", short_hash(&target.to_string_lossy())));
                 // In a file, so that it is in no command line.
                 let file = key.as_ref().map(|key| {
-                    let written = node_agent_host::files::write_atomically(&path, key.trim().as_bytes(), 0o600);
+                    let written = linux::files::write_atomically(&path, key.trim().as_bytes(), 0o600);
                     written.map(|()| KeyFile(path.clone())).map_err(VolumeError::io(&path))
                 });
                 let file = file.transpose()?;

@@ -4,7 +4,7 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::Pod;
-use node_agent_host::mount_point;
+use linux::mount_point;
 
 use super::{device, id_by_name, on_thread, unmet};
 use crate::volumes::VolumeError;

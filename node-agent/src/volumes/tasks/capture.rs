@@ -14,7 +14,7 @@ use std::time::Duration;
 use kontiki_api::local_storage::Form;
 use kontiki_api::node_storage::BackupTask;
 use kontiki_api::volume_backup::annotation::{MAX_PAUSE, READ_LIVE};
-use node_agent_host::{disk_usage, mount_point};
+use linux::{disk_usage, mount_point};
 use rustix::mount::MountFlags;
 
 use super::Work;

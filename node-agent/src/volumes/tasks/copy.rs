@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use kontiki_api::local_storage::{DRIVER, Form, SNAPSHOT_PREFIX, image_size};
 use kontiki_api::node_storage::NewVolume;
 use kontiki_api::volume_backup::annotation::MAX_PAUSE;
-use node_agent_host::{disk_usage, mount_point};
+use linux::{disk_usage, mount_point};
 use node_agent_runtime::runtime::ContainerState;
 
 use self::reflink::Reflink;

@@ -132,7 +132,7 @@ mod tests {
     #[test]
     fn a_container_that_keeps_forking_is_frozen() {
         testing::require_root();
-        let hierarchy = node_agent_host::cgroup_limit::Hierarchy::of("freezer").expect("cgroups are mounted");
+        let hierarchy = linux::cgroup_limit::Hierarchy::of("freezer").expect("cgroups are mounted");
         let freezer = if hierarchy.is_v2 { "cgroup.freeze" } else { "freezer.state" };
         let group = tempfile::Builder::new().prefix("kontiki-test-").tempdir_in(&hierarchy.mount).unwrap();
         let (group, script) = (group.keep(), "echo $$ >cgroup.procs; while :; do /bin/true; /bin/true & wait; done");

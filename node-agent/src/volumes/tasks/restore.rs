@@ -9,7 +9,7 @@ use kontiki_api::local_storage::Form;
 use kontiki_api::node_storage::{Outcome, RestoreTask};
 use kontiki_api::repository::UNREADABLE;
 use kontiki_api::snapshot::Snapshot;
-use node_agent_host::files::remove_all;
+use linux::files::remove_all;
 
 use super::Work;
 use super::repository::{self, DATA, Fault, Parts, Restic};
@@ -98,7 +98,7 @@ impl Restore<'_> {
 
     fn target(&self) -> Result<Target, VolumeError> {
         let own = self.directory.join("target");
-        node_agent_host::mount_point::unmount_below(&own)
+        linux::mount_point::unmount_below(&own)
             .and_then(|()| remove_all(&own))
             .and_then(|()| fs::create_dir(&own))
             .map_err(VolumeError::io(&own))?;

@@ -13,7 +13,7 @@ use apimachinery::back_off::BackOff;
 use apimachinery::collect::CollectMap as _;
 use kontiki_api::activity::Activity;
 use kontiki_api::node_storage::{NodeStorageStatus, Outcome, Progress, Task};
-use node_agent_host::{files::remove_all, mount_point};
+use linux::{files::remove_all, mount_point};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;

@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Secret;
 use kontiki_api::local_storage::is_handle;
 use kontiki_api::node_storage::{Outcome, SecretReference, SharedDirectory};
 use kontiki_api::shared_storage::{Engine, GLUSTER_SERVER};
-use node_agent_host::mount_point;
+use linux::mount_point;
 
 use super::Work;
 use crate::base::config::Config;

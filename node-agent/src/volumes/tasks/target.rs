@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use kontiki_api::local_storage::{Form, image_size};
-use node_agent_host::mount_point;
+use linux::mount_point;
 
 use super::{Work, copy};
 use crate::volumes::VolumeError;

@@ -9,8 +9,8 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use linux::files::{ignore_missing, remove_all, write_atomically};
 use nix::fcntl::{Flock, FlockArg};
-use node_agent_host::files::{ignore_missing, remove_all, write_atomically};
 use serde::{Deserialize, Serialize};
 
 const FORMAT: u32 = 1;

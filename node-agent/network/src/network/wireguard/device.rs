@@ -8,6 +8,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use linux::netlink::is_errno;
 use netlink_packet_route::address::{AddressAttribute, AddressMessage, AddressScope};
 use netlink_packet_route::link::{InfoKind, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
 use nix::errno::Errno;
@@ -21,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::layout::{self, Id, PREFIX};
 use super::{Implementation, Options};
 use crate::helper_process::{self, connect};
-use crate::network::{NetworkError, PodNetwork, is_errno, netlink, sysctl, veth};
+use crate::network::{NetworkError, PodNetwork, netlink, sysctl, veth};
 
 /// A process that takes longer to respond hangs.
 const RESPONSE_MAX: Duration = Duration::from_secs(5);
@@ -132,7 +133,7 @@ impl Process {
         while connect(&self.run_dir, &socket).await.is_err() {
             if child.try_wait()?.is_some() || Instant::now() > deadline {
                 child.start_kill().ok();
-                let said = node_agent_host::files::read_end(&log, LOG_BYTES_MAX).unwrap_or_default();
+                let said = linux::files::read_end(&log, LOG_BYTES_MAX).unwrap_or_default();
                 return Err(io::Error::other(format!(
                     "its process does not start: {}",
                     String::from_utf8_lossy(&said).trim()
@@ -156,7 +157,7 @@ async fn stop(run_dir: &Path, device: &str) -> io::Result<()> {
     if let Ok((process, _)) = connect(run_dir, &socket(device)).await {
         process.kill().await;
     }
-    [socket(device), log(device)].iter().try_for_each(|name| node_agent_host::files::remove_all(&run_dir.join(name)))
+    [socket(device), log(device)].iter().try_for_each(|name| linux::files::remove_all(&run_dir.join(name)))
 }
 
 fn is_kernels(link: &LinkMessage) -> bool {

@@ -5,10 +5,10 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::{AsFd as _, OwnedFd};
 
+use linux::announce::checksum;
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, ipproto, sockopt};
 
 use super::layout::INNER;
-use crate::network::announce::checksum;
 use crate::network::probe::split_ipv4;
 
 const REQUEST: u8 = 8;

@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 
 use kontiki_api::node_network::{Key, Setting};
-use node_agent_host::files;
+use linux::files;
 use node_agent_wireguard::config::PrivateKey;
 use serde::{Deserialize, Serialize};
 

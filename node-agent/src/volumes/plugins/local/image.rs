@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-use node_agent_host::mount_point;
+use linux::mount_point;
 use rustix::fs::{Advice, IFlags, SeekFrom};
 use rustix::io::Errno;
 use tokio_util::sync::CancellationToken;

@@ -31,7 +31,7 @@ use std::path::{Path, PathBuf};
 use apimachinery::collect::CollectMap as _;
 use apimachinery::quantity::Quantity;
 use kontiki_api::local_storage::{Form, SNAPSHOT_PREFIX, Stored, image_size};
-use node_agent_host::files::remove_all;
+use linux::files::remove_all;
 use ring::rand::SystemRandom;
 use rustix::fs::{Advice, Mode, OFlags};
 

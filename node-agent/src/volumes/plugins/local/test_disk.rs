@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use kontiki_api::local_storage::Form;
-use node_agent_host::mount_point;
+use linux::mount_point;
 
 use super::super::detach_loop_devices;
 use super::super::loop_device::LoopDevice;

@@ -61,7 +61,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        node_agent_host::mount_point::unmount_below(self.dir.path()).ok();
+        linux::mount_point::unmount_below(self.dir.path()).ok();
         detach_loop_devices(self.dir.path()).ok();
     }
 }

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::Path;
 
-use node_agent_host::files::{read_end, write_atomically};
+use linux::files::{read_end, write_atomically};
 
 /// About 200,000 handles. When the file reaches this size, the older half is forgotten.
 const BYTES_MAX: usize = 8 << 20;

@@ -14,7 +14,7 @@ use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use kontiki_api::local_storage::Form;
-use node_agent_host::mount_point;
+use linux::mount_point;
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 use rustix::mount::{self, FsMountFlags, FsOpenFlags, MountAttrFlags, MountFlags};

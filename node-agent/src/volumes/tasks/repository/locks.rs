@@ -6,7 +6,7 @@
 use std::path::PathBuf;
 use std::{fs, io};
 
-use node_agent_host::files::{remove_all, write_durably};
+use linux::files::{remove_all, write_durably};
 
 use super::restic::Restic;
 use crate::volumes::VolumeError;

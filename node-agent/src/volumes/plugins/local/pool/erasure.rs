@@ -9,7 +9,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use kontiki_api::local_storage::Form;
-use node_agent_host::files::remove_all;
+use linux::files::remove_all;
 
 use super::{FORMS, LoopDevice, Pool, TOMBSTONES, extension, tombstones, trash, wrapped_extension};
 
@@ -107,5 +107,5 @@ fn remove_tree(path: PathBuf, patience: Duration) -> io::Result<bool> {
 
 /// Whether a directory of this name, or a part of it, is the root of a mount.
 fn is_bind_mounted(name: &str) -> io::Result<bool> {
-    Ok(node_agent_host::mountinfo::read()?.iter().any(|mount| mount.root.to_string_lossy().contains(name)))
+    Ok(linux::mountinfo::read()?.iter().any(|mount| mount.root.to_string_lossy().contains(name)))
 }

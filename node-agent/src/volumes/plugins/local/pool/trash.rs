@@ -11,8 +11,10 @@ use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
 
 use kontiki_api::local_storage::{DeletedVolume, Form, IMAGES_MAX};
-use node_agent_host::disk_usage::{self, DiskUsage};
-use node_agent_host::files::write_durably;
+use linux::{
+    disk_usage::{self, DiskUsage},
+    files::write_durably,
+};
 use serde::{Deserialize, Serialize};
 use sys::extents;
 

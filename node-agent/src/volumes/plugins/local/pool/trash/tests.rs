@@ -4,7 +4,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use kontiki_api::condition::Time;
-use node_agent_host::capacity::Amounts;
+use linux::capacity::Amounts;
 use testing::eventually_blocking;
 
 use super::*;

@@ -7,8 +7,8 @@ use std::net::IpAddr;
 
 use netlink_packet_route::address::{AddressAttribute, AddressCacheInfo, AddressFlags, AddressMessage};
 
-use super::announce::{self, Announcer, Link};
-use super::netlink::{Host, assignments};
+use crate::announce::{self, Announcer, Link};
+use crate::netlink::{Host, assignments};
 
 /// How many seconds the address stays without a renewal.
 pub const LIFETIME_SECONDS: u32 = 2;

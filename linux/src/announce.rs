@@ -51,36 +51,38 @@ impl Link {
         self.index
     }
 
-    pub(crate) fn mac(&self) -> [u8; 6] {
+    /// Its hardware address.
+    pub fn mac(&self) -> [u8; 6] {
         self.mac
     }
 
     /// Binds a packet socket to this interface. The socket keeps its protocol.
-    pub(crate) fn bind(&self, packet_socket: &OwnedFd) -> io::Result<()> {
+    pub fn bind(&self, packet_socket: &OwnedFd) -> io::Result<()> {
         Ok(socket::bind(packet_socket.as_raw_fd(), &self.socket_address)?)
     }
 }
 
 /// This machine's interfaces and addresses at one moment.
-pub(crate) struct Interfaces(Vec<InterfaceAddress>);
+pub struct Interfaces(Vec<InterfaceAddress>);
 
 impl Interfaces {
-    pub(crate) fn list() -> io::Result<Self> {
+    /// Lists them.
+    pub fn list() -> io::Result<Self> {
         Ok(Self(getifaddrs()?.collect()))
     }
 
     /// See [`Link::towards`].
-    pub(crate) fn towards(&self, address: IpAddr) -> Option<Link> {
+    pub fn towards(&self, address: IpAddr) -> Option<Link> {
         self.find(&|own, mask| is_host_in(address, own, mask))
     }
 
     /// The interface that has `address`.
-    pub(crate) fn with(&self, address: IpAddr) -> Option<Link> {
+    pub fn with(&self, address: IpAddr) -> Option<Link> {
         self.find(&|own, _| own == address)
     }
 
     /// The addresses of `link`, IPv4 first.
-    pub(crate) fn addresses(&self, link: &Link) -> Vec<IpAddr> {
+    pub fn addresses(&self, link: &Link) -> Vec<IpAddr> {
         let entries = self.0.iter().filter(|entry| device(entry) == link.name);
         let mut addresses: Vec<IpAddr> = entries.filter_map(|entry| entry.address.as_ref().and_then(ip)).collect();
         addresses.sort_by_key(IpAddr::is_ipv6);
@@ -103,7 +105,7 @@ fn device(entry: &InterfaceAddress) -> &str {
 }
 
 /// Whether `address` is one of this machine's own, with a subnet.
-pub(super) fn is_own(address: IpAddr) -> io::Result<bool> {
+pub(crate) fn is_own(address: IpAddr) -> io::Result<bool> {
     let is_alone = |mask: IpAddr| mask == Ipv4Addr::BROADCAST || mask == Ipv6Addr::from_bits(u128::MAX);
     Ok(getifaddrs()?.any(|entry| {
         entry.address.as_ref().and_then(ip) == Some(address)
@@ -155,7 +157,7 @@ impl Announcer {
 }
 
 /// The frame that says that `address` is at `mac`.
-pub(crate) fn announcement(mac: [u8; 6], address: IpAddr) -> Vec<u8> {
+pub fn announcement(mac: [u8; 6], address: IpAddr) -> Vec<u8> {
     match address {
         IpAddr::V4(address) => gratuitous_arp(mac, address),
         IpAddr::V6(address) => neighbour_advertisement(mac, address),
@@ -178,7 +180,7 @@ fn neighbour_advertisement(mac: [u8; 6], address: Ipv6Addr) -> Vec<u8> {
 }
 
 /// The frame for a neighbour discovery message of 32 bytes, whose checksum is still zero.
-pub(crate) fn icmpv6_frame(from: ([u8; 6], Ipv6Addr), to: ([u8; 6], Ipv6Addr), mut message: Vec<u8>) -> Vec<u8> {
+pub fn icmpv6_frame(from: ([u8; 6], Ipv6Addr), to: ([u8; 6], Ipv6Addr), mut message: Vec<u8>) -> Vec<u8> {
     const LENGTH: u8 = 32;
     let (source, destination) = (from.1.octets(), to.1.octets());
     let summed: [&[u8]; 4] = [&source, &destination, &[0, 0, 0, LENGTH, 0, 0, 0, ICMPV6], &message];
@@ -191,7 +193,7 @@ pub(crate) fn icmpv6_frame(from: ([u8; 6], Ipv6Addr), to: ([u8; 6], Ipv6Addr), m
 }
 
 /// The Internet checksum (RFC 1071) of an even number of bytes.
-pub(crate) fn checksum(bytes: &[u8]) -> u16 {
+pub fn checksum(bytes: &[u8]) -> u16 {
     let words = bytes.as_chunks::<2>().0.iter().map(|word| u16::from_be_bytes(*word));
     !words.fold(0_u16, |sum, word| {
         let (sum, carry) = sum.overflowing_add(word);
