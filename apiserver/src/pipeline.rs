@@ -25,7 +25,7 @@ use crate::{
     request::flow_control::{Cost, Ticket},
     request::{info::RequestInfo, timeout, user::UserInfo, withdrawal},
     response::headers,
-    rest::call::Call,
+    rest::context::RequestContext,
     server::Server,
 };
 
@@ -46,10 +46,10 @@ pub(crate) async fn handle(server: Arc<Server>, request: Request<Body>) -> Respo
     };
 
     let known = server.storage.resources().served(info.group(), info.version(), info.resource()).is_some();
-    let wishes = headers::Wishes::new(&parts.headers, info.query(), &server.config.env);
+    let response_options = headers::ResponseOptions::new(&parts.headers, info.query(), &server.config.env);
     let (mut ticket, mut record) = (None, None);
     if server.auditor.get().is_some() {
-        parts.headers.insert(audit::ID_HEADER, wishes.audit_id());
+        parts.headers.insert(audit::ID_HEADER, response_options.audit_id());
     }
     let result = match time {
         Ok(time) => {
@@ -67,7 +67,7 @@ pub(crate) async fn handle(server: Arc<Server>, request: Request<Body>) -> Respo
     if let Some(record) = record {
         response = Box::pin(record.finish(response, known)).await;
     }
-    let response = wishes.fulfil(response);
+    let response = response_options.apply(response);
     server.metrics.finished(&info, known || !info.is_resource(), response.status().as_u16(), begin.elapsed());
     match ticket {
         Some(ticket) => ticket.finish(response),
@@ -131,40 +131,41 @@ async fn serve<'a>(
         return execute(ticket, &request, resource_metrics::COST, wait, handler).await;
     }
 
-    let Some(mut call) = Call::route(server, request)? else { return Ok(verbs::page_not_found()) };
-    let result = if call.info().is_long_running() && call.verb() != "watch" {
+    let Some(mut context) = RequestContext::route(server, request)? else { return Ok(verbs::page_not_found()) };
+    let result = if context.info().is_long_running() && context.verb() != "watch" {
         // As in Kubernetes, a stream to a node takes no seat.
-        match Box::pin(crate::rest::admit::connect(&mut call)).await {
-            Ok(()) => Box::pin(verbs::serve(&call, body)).await,
+        match Box::pin(crate::rest::admit::connect(&mut context)).await {
+            Ok(()) => Box::pin(verbs::serve(&context, body)).await,
             Err(error) => Err(error),
         }
     } else {
-        let body = call.info().is_mutating().then_some(body);
+        let body = context.info().is_mutating().then_some(body);
         let bytes = if let Some(body) = body { ticket.receive(body).await? } else { Bytes::new() };
         if let Some(record) = record {
-            record.body(&bytes, call.headers());
+            record.body(&bytes, context.headers());
         }
-        if let Err(refusal) = throttle(&call) {
+        if let Err(refusal) = throttle(&context) {
             drop(bytes);
-            return Err(Box::pin(slowly(&call, ticket, refusal)).await);
+            return Err(Box::pin(slowly(&context, ticket, refusal)).await);
         }
-        let cost = cost::of(&call, &bytes);
-        execute(ticket, &call, cost, wait, pin!(verbs::serve(&call, Body::from(bytes)))).await
+        let cost = cost::of(&context, &bytes);
+        execute(ticket, &context, cost, wait, pin!(verbs::serve(&context, Body::from(bytes)))).await
     };
     let mut response = result.unwrap_or_else(IntoResponse::into_response);
-    call.warnings.write(response.headers_mut());
+    context.warnings.write(response.headers_mut());
     Ok(response)
 }
 
 /// Refuses a writer whom the memory budget throttles, before any object is decoded.
-fn throttle(call: &Call) -> Result<()> {
+fn throttle(context: &RequestContext) -> Result<()> {
     // Other subresources may delete, as an eviction does, or store nothing.
-    let stores = matches!((call.verb(), call.info().subresource()), ("create" | "update" | "patch", "" | "status"));
+    let stores =
+        matches!((context.verb(), context.info().subresource()), ("create" | "update" | "patch", "" | "status"));
     if !stores {
         return Ok(());
     }
-    let target = call.target();
-    call.server.memory.throttle(&target.write()).or_else(|refusal| {
+    let target = context.target();
+    context.server.memory.throttle(&target.write()).or_else(|refusal| {
         // This write may remove the last finalizer.
         let stored = target.stored()?;
         if stored.is_some_and(|stored| stored.header().deleting) { Ok(()) } else { Err(refusal) }
@@ -172,9 +173,9 @@ fn throttle(call: &Call) -> Result<()> {
 }
 
 /// Delays a refusal, which also slows a client that ignores `Retry-After`. The control plane's workers have other things to do.
-async fn slowly(call: &Call, ticket: &mut Ticket<'_>, refusal: Error) -> Error {
+async fn slowly(context: &RequestContext, ticket: &mut Ticket<'_>, refusal: Error) -> Error {
     ticket.release_body();
-    if call.fence().is_none() {
+    if context.fence().is_none() {
         tokio::time::sleep(THROTTLE_DELAY).await;
     }
     refusal

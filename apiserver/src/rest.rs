@@ -1,7 +1,7 @@
-//! What all handlers of a resource share: the call, and the steps of a write.
+//! What all handlers of a resource share: the request's context, and the steps of a write.
 
 pub(crate) mod admit;
-pub(crate) mod call;
+pub(crate) mod context;
 pub(crate) mod convert;
 pub(crate) mod field_manager;
 pub(crate) mod heartbeat;

@@ -16,7 +16,7 @@ use crate::{
     access::audit::Auditor,
     access::authentication::{Authenticator, service_account::TokenKeys},
     access::authorization::Authorizer,
-    admission::quota::Turns,
+    admission::quota::NamespaceLocks,
     admission::{
         dynamic::{Dynamic, policy_metrics::PolicyMetrics},
         options::AdmissionOptions,
@@ -59,7 +59,7 @@ pub(crate) struct Server {
     pub(crate) aggregation: Aggregation,
     pub(crate) flow_control: FlowControl,
     pub(crate) memory: Arc<Memory>,
-    pub(crate) turns: Turns,
+    pub(crate) quota_locks: NamespaceLocks,
     pub(crate) auditor: OnceLock<Arc<Auditor>>,
     pub(crate) metrics: Metrics,
     pub(crate) node_usage: NodeUsage,

@@ -172,16 +172,16 @@ pub(crate) fn only(more: &Amounts, limited: &Amounts) -> Amounts {
         .collect_map()
 }
 
-/// Writers of one master take turns in a namespace that has quotas, so that they do not overtake each other all the time.
+/// A lock for each namespace that has quotas. It serialises the writers of one master, so that they do not overtake each other all the time.
 #[derive(Default)]
-pub(crate) struct Turns(Mutex<HashMap<String, Arc<tokio::sync::Mutex<()>>>>);
+pub(crate) struct NamespaceLocks(Mutex<HashMap<String, Arc<tokio::sync::Mutex<()>>>>);
 
-/// A writer's turn, until dropped.
-pub(crate) type Turn = OwnedMutexGuard<()>;
+/// Holds the lock of a namespace until it is dropped.
+pub(crate) type NamespaceGuard = OwnedMutexGuard<()>;
 
-impl Turns {
-    /// Waits for a turn in a namespace.
-    pub(crate) async fn take(&self, namespace: &str) -> Turn {
+impl NamespaceLocks {
+    /// Waits for the lock of a namespace.
+    pub(crate) async fn lock(&self, namespace: &str) -> NamespaceGuard {
         let queue = {
             let mut queues = self.0.lock();
             // Queues nobody stands in are forgotten.

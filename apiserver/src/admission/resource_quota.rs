@@ -10,24 +10,29 @@ use apimachinery::collect::CollectMap as _;
 use super::Change;
 use crate::{
     admission::quota::{
-        self, Quota, Turn, Turns, object_bytes,
+        self, NamespaceGuard, NamespaceLocks, Quota, object_bytes,
         resource_list::{self, Amounts},
         scope, usage,
     },
     error::{Error, Result},
-    registry::storage::Also,
+    registry::storage::ExtraWrite,
 };
 
-/// What has to be written together with the object; the turn lasts until it is.
+/// What has to be written together with the object; the namespace stays locked until it is.
 #[derive(Default)]
 pub(crate) struct Charges {
     /// The new sums.
-    pub(crate) sums: Vec<Also>,
-    _turn: Option<Turn>,
+    pub(crate) sums: Vec<ExtraWrite>,
+    _guard: Option<NamespaceGuard>,
 }
 
 /// Refuses an object that uses too much, or books what it uses. `growth` is how many bytes larger it gets.
-pub(crate) async fn charge(change: &Change<'_>, turns: &Turns, object: &Object, growth: u64) -> Result<Charges> {
+pub(crate) async fn charge(
+    change: &Change<'_>,
+    locks: &NamespaceLocks,
+    object: &Object,
+    growth: u64,
+) -> Result<Charges> {
     let part = change.subresource.is_empty() || change.is_part("pods", "resize");
     if change.namespace.is_empty() || !part || !quota::counts(change.kind.storage()) {
         return Ok(Charges::default());
@@ -35,7 +40,7 @@ pub(crate) async fn charge(change: &Change<'_>, turns: &Turns, object: &Object, 
     if !has_quotas(change) {
         return Ok(Charges::default());
     }
-    let turn = turns.take(change.namespace).await;
+    let guard = locks.lock(change.namespace).await;
     let view = change.storage.view();
     let mut sums = Vec::new();
     for quota in quota::all(change.storage, &view, change.namespace)? {
@@ -69,10 +74,10 @@ pub(crate) async fn charge(change: &Change<'_>, turns: &Turns, object: &Object, 
             return Err(refuse(change, object, &why));
         }
         if let Some(value) = quota.with(&used, change.config.env.now()) {
-            sums.push(Also { key: quota.key, revision: quota.revision, value });
+            sums.push(ExtraWrite { key: quota.key, revision: quota.revision, value });
         }
     }
-    Ok(Charges { sums, _turn: Some(turn) })
+    Ok(Charges { sums, _guard: Some(guard) })
 }
 
 fn has_quotas(change: &Change<'_>) -> bool {

@@ -17,7 +17,7 @@ use crate::{
         encode::{self, Show},
         headers::respond,
     },
-    rest::call::Call,
+    rest::context::RequestContext,
 };
 
 /// The parts under upstream's names. Scheduler and controllers run in the master that leads: with a leader there are
@@ -28,34 +28,34 @@ const COMPONENTS: [(&str, &str); 3] = [
     ("scheduler", "no master leads"),
 ];
 
-pub(crate) fn get(call: &Call) -> Result<Response> {
-    let options = ListOptions::parse(call.query(), false)?;
-    let show = Show::parse(&options.include_object, call.encoding)?;
-    let (revision, objects) = all(call)?;
-    let found = objects.into_iter().find(|object| *object.header().name == *call.name());
-    let found = found.ok_or_else(|| call.not_found())?;
-    let body = encode::one(&call.resource, &found, revision, call.encoding, show)?;
-    Ok(respond(StatusCode::OK, call.encoding, body.into()))
+pub(crate) fn get(context: &RequestContext) -> Result<Response> {
+    let options = ListOptions::parse(context.query(), false)?;
+    let show = Show::parse(&options.include_object, context.encoding)?;
+    let (revision, objects) = all(context)?;
+    let found = objects.into_iter().find(|object| *object.header().name == *context.name());
+    let found = found.ok_or_else(|| context.not_found())?;
+    let body = encode::one(&context.resource, &found, revision, context.encoding, show)?;
+    Ok(respond(StatusCode::OK, context.encoding, body.into()))
 }
 
-pub(crate) async fn list(call: &Call) -> Result<Response> {
-    let options = ListOptions::parse(call.query(), false)?;
-    let show = Show::parse(&options.include_object, call.encoding)?;
-    let selection = Selection::parse(&call.resource, &options)?;
-    let (revision, mut objects) = all(call)?;
+pub(crate) async fn list(context: &RequestContext) -> Result<Response> {
+    let options = ListOptions::parse(context.query(), false)?;
+    let show = Show::parse(&options.include_object, context.encoding)?;
+    let selection = Selection::parse(&context.resource, &options)?;
+    let (revision, mut objects) = all(context)?;
     objects.retain(|object| selection.matches(object));
     let page = Page { about: About { revision, next: String::new(), remaining: None }, objects };
-    let (body, _) = encode::list(&call.resource, page, call.encoding, show, false).await?;
-    Ok(respond(StatusCode::OK, call.encoding, body))
+    let (body, _) = encode::list(&context.resource, page, context.encoding, show, false).await?;
+    Ok(respond(StatusCode::OK, context.encoding, body))
 }
 
 /// All parts, with the revision that the local replica has.
-fn all(call: &Call) -> Result<(i64, Vec<StoredObject>)> {
-    let storage = &call.server.storage;
+fn all(context: &RequestContext) -> Result<(i64, Vec<StoredObject>)> {
+    let storage = &context.server.storage;
     let revision = storage.view().revision();
     let healthy = storage.store().leadership().borrow().leader.is_some();
     let make = |(name, trouble): &(&str, &str)| -> Result<StoredObject> {
-        let kind = call.resource.kind;
+        let kind = context.resource.kind;
         let mut object = Object::new(&kind.api_version(), kind.kind, kind.ty);
         let mut component = ComponentStatus::edit(&mut object);
         component.metadata().name().set(*name);

@@ -10,7 +10,7 @@ use crate::{
         options::ListOptions,
     },
     response::encode,
-    rest::{call::Call, heartbeat},
+    rest::{context::RequestContext, heartbeat},
 };
 
 /// A write takes milliseconds from this size of its body or its object on.
@@ -33,25 +33,27 @@ pub(crate) fn of_path(info: &RequestInfo, is_health: bool) -> Cost {
 }
 
 /// Of a request for a resource with this body.
-pub(crate) fn of(call: &Call, body: &[u8]) -> Cost {
-    match call.verb() {
+pub(crate) fn of(context: &RequestContext, body: &[u8]) -> Cost {
+    match context.verb() {
         "list" | "deletecollection" => {
-            ListOptions::parse(call.query(), false).map_or(CHEAP, |options| of_list(call, &options))
+            ListOptions::parse(context.query(), false).map_or(CHEAP, |options| of_list(context, &options))
         }
-        "get" if history::is_requested(call) => Cost { response_bytes: history::BYTES_MAX, load: Load::Heavy, ..CHEAP },
-        _ if call.info().is_mutating() => {
-            let bytes = body.len().max(stored_bytes(call));
-            let heavy = bytes > HEAVY_WRITE || may_have_aliases(call, body) || checks_schema(call);
+        "get" if history::is_requested(context) => {
+            Cost { response_bytes: history::BYTES_MAX, load: Load::Heavy, ..CHEAP }
+        }
+        _ if context.info().is_mutating() => {
+            let bytes = body.len().max(stored_bytes(context));
+            let heavy = bytes > HEAVY_WRITE || may_have_aliases(context, body) || checks_schema(context);
             let load = match heavy {
                 true => Load::Heavy,
                 // The small writes of this master's own controllers.
-                false if call.fence().is_some() => Load::Trivial,
-                false => ordinary_load(call.info()),
+                false if context.fence().is_some() => Load::Trivial,
+                false => ordinary_load(context.info()),
             };
             // The response is the object, and cannot be refused once the write has taken effect.
             Cost { bytes, response_bytes: bytes, load }
         }
-        _ => Cost { load: ordinary_load(call.info()), ..CHEAP },
+        _ => Cost { load: ordinary_load(context.info()), ..CHEAP },
     }
 }
 
@@ -62,39 +64,47 @@ fn ordinary_load(info: &RequestInfo) -> Load {
 }
 
 /// Of one page of a list, or of a watch's initial events.
-pub(crate) fn of_list(call: &Call, options: &ListOptions) -> Cost {
-    let (count, average) = collection(call);
-    let count = pods_of_node(call, options).map_or(count, |pods| pods.min(count));
+pub(crate) fn of_list(context: &RequestContext, options: &ListOptions) -> Cost {
+    let (count, average) = collection(context);
+    let count = pods_of_node(context, options).map_or(count, |pods| pods.min(count));
     let selects = !options.label_selector.is_empty() || !options.field_selector.is_empty();
     let returned = if options.limit == 0 { count } else { count.min(options.limit) };
     let scanned = if selects { count } else { returned };
-    let copies = call.verb() == "list"
+    let copies = context.verb() == "list"
         && !selects
-        && !call.resource.encrypted
-        && encode::is_copied(&call.resource, call.encoding);
+        && !context.resource.encrypted
+        && encode::is_copied(&context.resource, context.encoding);
     let work = scanned * if copies { COPIED_OBJECT } else { average };
     let load = if work > HEAVY_LIST { Load::Heavy } else { Load::Unknown };
     Cost { bytes: scanned * average, response_bytes: returned * average, load }
 }
 
 /// How many pods a list of one node's pods reads. One at an earlier revision may have to read them all.
-fn pods_of_node(call: &Call, options: &ListOptions) -> Option<usize> {
+fn pods_of_node(context: &RequestContext, options: &ListOptions) -> Option<usize> {
     let is_current = options.continue_token.is_empty() && matches!(options.resource_version.as_str(), "" | "0");
     if !is_current || options.field_selector.is_empty() {
         return None;
     }
-    let selection = Selection::parse(&call.resource, options).ok()?;
-    Some(call.server.authorizer.node.pods_on(&call.resource, selection.node()?, call.namespace(), i64::MAX)?.len())
+    let selection = Selection::parse(&context.resource, options).ok()?;
+    Some(
+        context
+            .server
+            .authorizer
+            .node
+            .pods_on(&context.resource, selection.node()?, context.namespace(), i64::MAX)?
+            .len(),
+    )
 }
 
 /// How many objects a list goes through, and their average size.
-pub(crate) fn collection(call: &Call) -> (usize, usize) {
-    let kind = call.resource.kind;
-    let is_one = !call.name().is_empty() && (!kind.is_namespaced() || !call.namespace().is_empty());
+pub(crate) fn collection(context: &RequestContext) -> (usize, usize) {
+    let kind = context.resource.kind;
+    let is_one = !context.name().is_empty() && (!kind.is_namespaced() || !context.namespace().is_empty());
     if is_one || !kind.stored {
         return (0, 0);
     }
-    let sample = call.server.storage.view().prefix(call.resource.prefix(call.namespace()).as_bytes(), b"", SAMPLE, 0);
+    let sample =
+        context.server.storage.view().prefix(context.resource.prefix(context.namespace()).as_bytes(), b"", SAMPLE, 0);
     sample.map_or((0, 0), |sample| {
         let bytes: usize = sample.kvs.iter().map(|row| row.value.len()).sum();
         (sample.kvs.len() + sample.remaining, bytes / sample.kvs.len().max(1))
@@ -102,23 +112,23 @@ pub(crate) fn collection(call: &Call) -> (usize, usize) {
 }
 
 /// A small patch of a large object costs as much as writing all of it.
-fn stored_bytes(call: &Call) -> usize {
-    if call.name().is_empty() || call.verb() == "update" && call.subresource.is_none() {
+fn stored_bytes(context: &RequestContext) -> usize {
+    if context.name().is_empty() || context.verb() == "update" && context.subresource.is_none() {
         return 0;
     }
-    let key = call.target().key();
-    call.server.storage.view().get(key.as_bytes()).map_or(0, |row| row.value.len())
+    let key = context.target().key();
+    context.server.storage.view().get(key.as_bytes()).map_or(0, |row| row.value.len())
 }
 
 /// Checking even a small CRD can take long: its rules are evaluated on its defaults.
-fn checks_schema(call: &Call) -> bool {
-    call.resource.kind.group == "apiextensions.k8s.io" && call.subresource.is_none() && call.fence().is_none()
+fn checks_schema(context: &RequestContext) -> bool {
+    context.resource.kind.group == "apiextensions.k8s.io" && context.subresource.is_none() && context.fence().is_none()
 }
 
-fn may_have_aliases(call: &Call, body: &[u8]) -> bool {
+fn may_have_aliases(context: &RequestContext, body: &[u8]) -> bool {
     body.contains(&b'&')
         && body.contains(&b'*')
-        && (call.info().applies() || negotiation::body_media(call.headers()) == Some(MediaType::Yaml))
+        && (context.info().applies() || negotiation::body_media(context.headers()) == Some(MediaType::Yaml))
 }
 
 #[cfg(test)]

@@ -23,16 +23,16 @@ use crate::{
     error::Result,
     handlers::verbs,
     request::{options::WriteOptions, user::UserInfo},
-    rest::{call::Call, field_manager},
+    rest::{context::RequestContext, field_manager},
 };
 
 /// Reads a question, answers it and forgets it.
-pub(crate) async fn create(call: &Call, body: Body) -> Result<Response> {
-    let options = WriteOptions::parse(call.query(), "CreateOptions")?;
-    let kind = call.resource.kind;
-    let mut review = verbs::decode(call, body, &options).await?;
-    verbs::check_namespace(call, &mut review)?;
-    field_manager::update(call, None, &mut review, &options);
+pub(crate) async fn create(context: &RequestContext, body: Body) -> Result<Response> {
+    let options = WriteOptions::parse(context.query(), "CreateOptions")?;
+    let kind = context.resource.kind;
+    let mut review = verbs::decode(context, body, &options).await?;
+    verbs::check_namespace(context, &mut review)?;
+    field_manager::update(context, None, &mut review, &options);
     let errors = kind.validate(&review);
     if !errors.is_empty() {
         // Kubernetes names neither the kind nor the object here.
@@ -44,29 +44,29 @@ pub(crate) async fn create(call: &Call, body: Body) -> Result<Response> {
     match (kind.group, kind.plural) {
         ("authentication.k8s.io", "selfsubjectreviews") => {
             let mut review = SelfSubjectReview::edit(&mut review);
-            review.metadata().creation_timestamp().set(api::time::format(call.env().now()));
-            set_user(&mut review.status().user_info(), call.user());
+            review.metadata().creation_timestamp().set(api::time::format(context.env().now()));
+            set_user(&mut review.status().user_info(), context.user());
         }
-        ("authentication.k8s.io", "tokenreviews") => Box::pin(token(call, &mut review)).await?,
-        ("authorization.k8s.io", "selfsubjectrulesreviews") => rules(call, &mut review)?,
-        ("authorization.k8s.io", "selfsubjectaccessreviews") => access(call, &mut review, call.user()).await,
+        ("authentication.k8s.io", "tokenreviews") => Box::pin(token(context, &mut review)).await?,
+        ("authorization.k8s.io", "selfsubjectrulesreviews") => rules(context, &mut review)?,
+        ("authorization.k8s.io", "selfsubjectaccessreviews") => access(context, &mut review, context.user()).await,
         ("authorization.k8s.io", "subjectaccessreviews" | "localsubjectaccessreviews") => {
             let subject = subject(SubjectAccessReview::like(&review).spec());
-            access(call, &mut review, &subject).await;
+            access(context, &mut review, &subject).await;
         }
         _ => return Err(Status::method_not_supported(Grouped::new(kind.group, kind.plural), "create").into()),
     }
-    Ok(call.answer(StatusCode::CREATED, review))
+    Ok(context.answer(StatusCode::CREATED, review))
 }
 
-async fn access(call: &Call, review: &mut Object, user: &UserInfo) {
+async fn access(context: &RequestContext, review: &mut Object, user: &UserInfo) {
     let spec = SubjectAccessReview::like(&*review).spec();
     let fields = field_selector(spec.resource_attributes().field_selector());
     let labels = label_selector(spec.resource_attributes().label_selector());
     let selector = FieldSelector::parse(&fields).unwrap_or_default();
     let selected_node = selector.required("spec.nodeName");
     let attributes = Attributes { selected_node, ..attributes(spec, &fields, &labels) };
-    let verdict = call.server.authorizer.decide(user, &attributes).await;
+    let verdict = context.server.authorizer.decide(user, &attributes).await;
     let mut review = SubjectAccessReview::edit(review);
     review.status().allowed().set(verdict.allowed);
     if verdict.is_denied() {
@@ -158,13 +158,13 @@ fn set_user(shown: &mut UserInfoMut<'_>, user: &UserInfo) {
     }
 }
 
-async fn token(call: &Call, review: &mut Object) -> Result<()> {
+async fn token(context: &RequestContext, review: &mut Object) -> Result<()> {
     let mut review = TokenReview::edit(review);
     let spec = review.view().spec();
     if spec.token().is_empty() {
         return Err(Status::bad_request("token is required for TokenReview in authentication").into());
     }
-    let authenticator = &call.server.authenticator;
+    let authenticator = &context.server.authenticator;
     let mut audiences = spec.audiences().to_strings();
     if audiences.is_empty() {
         audiences = authenticator.audiences().to_vec();
@@ -183,7 +183,7 @@ async fn token(call: &Call, review: &mut Object) -> Result<()> {
 }
 
 /// Every rule the caller holds in a namespace, and nothing of the question.
-fn rules(call: &Call, review: &mut Object) -> Result<()> {
+fn rules(context: &RequestContext, review: &mut Object) -> Result<()> {
     let mut review = SelfSubjectRulesReview::edit(review);
     let namespace = review.view().spec().namespace().to_owned();
     if namespace.is_empty() {
@@ -194,7 +194,7 @@ fn rules(call: &Call, review: &mut Object) -> Result<()> {
     let mut status = review.status();
     status.resource_rules().set(Node::List(Vec::new()));
     status.non_resource_rules().set(Node::List(Vec::new()));
-    call.server.authorizer.roles.read().visit(call.user(), &namespace, |rule| {
+    context.server.authorizer.roles.read().visit(context.user(), &namespace, |rule| {
         if rule.non_resource_urls.is_empty() {
             status.resource_rules().push_with(|item| {
                 item.verbs().set(rule.verbs.clone());
@@ -212,7 +212,7 @@ fn rules(call: &Call, review: &mut Object) -> Result<()> {
         }
         false
     });
-    let is_incomplete = call.server.authorizer.webhook_for(call.user()).is_some();
+    let is_incomplete = context.server.authorizer.webhook_for(context.user()).is_some();
     status.incomplete().set(is_incomplete);
     if is_incomplete {
         status.evaluation_error().set("the authorization webhook cannot list what it allows or denies");

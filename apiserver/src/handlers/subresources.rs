@@ -7,7 +7,7 @@ use crate::{
     error::Result,
     handlers::verbs::{patch, update},
     request::body::Expected,
-    rest::call::Call,
+    rest::context::RequestContext,
 };
 
 mod agent;
@@ -22,21 +22,21 @@ mod streaming;
 mod token;
 
 /// Serves a request for a part of an object.
-pub(crate) async fn serve(call: &Call, subresource: &'static Subresource, body: Body) -> Result<Response> {
-    match (subresource.name, call.verb()) {
-        ("scale", _) => scale::serve(call, body).await,
-        ("log", "get") => log::get(call).await,
-        ("binding", "create") => binding::create(call, body).await,
-        ("eviction", "create") => eviction::create(call, body).await,
-        ("token", "create") => token::create(call, body).await,
-        ("exec" | "attach", _) => streaming::command(call, subresource.name).await,
-        ("portforward", _) => streaming::port_forward(call).await,
-        ("proxy", _) => proxy::serve(call, body).await,
+pub(crate) async fn serve(context: &RequestContext, subresource: &'static Subresource, body: Body) -> Result<Response> {
+    match (subresource.name, context.verb()) {
+        ("scale", _) => scale::serve(context, body).await,
+        ("log", "get") => log::get(context).await,
+        ("binding", "create") => binding::create(context, body).await,
+        ("eviction", "create") => eviction::create(context, body).await,
+        ("token", "create") => token::create(context, body).await,
+        ("exec" | "attach", _) => streaming::command(context, subresource.name).await,
+        ("portforward", _) => streaming::port_forward(context).await,
+        ("proxy", _) => proxy::serve(context, body).await,
         // The rest has the form of the object itself: which fields of it count is the kind's matter.
-        (part, verb) if part == "status" || call.resource.kind.part(part).is_some() => match verb {
-            "get" => get::get(call).await,
-            "update" => update::update(call, body).await,
-            "patch" => patch::patch(call, body).await,
+        (part, verb) if part == "status" || context.resource.kind.part(part).is_some() => match verb {
+            "get" => get::get(context).await,
+            "update" => update::update(context, body).await,
+            "patch" => patch::patch(context, body).await,
             _ => Err(Status::method_not_allowed().into()),
         },
         _ => Err(Status::method_not_allowed().into()),

@@ -22,7 +22,7 @@ use crate::{
         body::{self, Expected},
         options::{FieldValidation, WriteOptions},
     },
-    rest::{call::Call, heartbeat},
+    rest::{context::RequestContext, heartbeat},
     server::Server,
 };
 
@@ -38,44 +38,44 @@ pub(crate) mod update;
 mod watch;
 
 /// Serves a request for a resource. Verbs are boxed: else every request would be as large as the largest, and is copied by each layer.
-pub(crate) async fn serve(call: &Call, body: Body) -> Result<Response> {
-    let kind = call.resource.kind;
+pub(crate) async fn serve(context: &RequestContext, body: Body) -> Result<Response> {
+    let kind = context.resource.kind;
     // It is authorized as a get, and only whom a proxy leads to may answer it.
-    let is_head = call.method() == Method::HEAD && call.info().subresource() != "proxy";
+    let is_head = context.method() == Method::HEAD && context.info().subresource() != "proxy";
     // A path with the prefix `/watch/` is authorized as a watch, whatever the method.
-    if is_head || call.verb() == "watch" && call.method() != Method::GET {
+    if is_head || context.verb() == "watch" && context.method() != Method::GET {
         return Err(Status::method_not_allowed().into());
     }
-    if let Some(subresource) = call.subresource {
+    if let Some(subresource) = context.subresource {
         // OPTIONS has no verb, so only a rule for all verbs has authorized it.
-        let is_proxied = subresource.name == "proxy" && call.method() == Method::OPTIONS;
-        if !subresource.verbs.contains(&call.verb()) && !is_proxied {
+        let is_proxied = subresource.name == "proxy" && context.method() == Method::OPTIONS;
+        if !subresource.verbs.contains(&context.verb()) && !is_proxied {
             return Err(Status::method_not_allowed().into());
         }
-        return Box::pin(subresources::serve(call, subresource, body)).await;
+        return Box::pin(subresources::serve(context, subresource, body)).await;
     }
-    let on_object = call.verb() == "create" && !call.name().is_empty();
+    let on_object = context.verb() == "create" && !context.name().is_empty();
     // A custom resource lacks a verb only while its CRD is deleted, and the write says so.
-    if on_object || kind.custom.is_none() && !kind.verbs.contains(&call.verb()) {
+    if on_object || kind.custom.is_none() && !kind.verbs.contains(&context.verb()) {
         return Err(Status::method_not_allowed().into());
     }
-    if heartbeat::needs_stored(call) {
-        Box::pin(heartbeat::store_for(call)).await;
+    if heartbeat::needs_stored(context) {
+        Box::pin(heartbeat::store_for(context)).await;
     }
-    match call.verb() {
-        "create" if !kind.stored => Box::pin(reviews::create(call, body)).await,
-        "get" if !kind.stored => component_statuses::get(call),
-        "list" if !kind.stored => Box::pin(component_statuses::list(call)).await,
-        "create" => Box::pin(create::create(call, body)).await,
-        "get" if history::is_requested(call) => Box::pin(history::history(call)).await,
-        "get" => get::get(call).await,
-        "list" if call.is_view() => view::list(Box::pin(list::list(call)).await?, call).await,
-        "list" => Box::pin(list::list(call)).await,
-        "watch" => Box::pin(watch::watch(call)).await,
-        "update" => Box::pin(update::update(call, body)).await,
-        "patch" => Box::pin(patch::patch(call, body)).await,
-        "delete" => Box::pin(delete::delete(call, body)).await,
-        "deletecollection" => Box::pin(delete_collection::delete_collection(call, body)).await,
+    match context.verb() {
+        "create" if !kind.stored => Box::pin(reviews::create(context, body)).await,
+        "get" if !kind.stored => component_statuses::get(context),
+        "list" if !kind.stored => Box::pin(component_statuses::list(context)).await,
+        "create" => Box::pin(create::create(context, body)).await,
+        "get" if history::is_requested(context) => Box::pin(history::history(context)).await,
+        "get" => get::get(context).await,
+        "list" if context.is_view() => view::list(Box::pin(list::list(context)).await?, context).await,
+        "list" => Box::pin(list::list(context)).await,
+        "watch" => Box::pin(watch::watch(context)).await,
+        "update" => Box::pin(update::update(context, body)).await,
+        "patch" => Box::pin(patch::patch(context, body)).await,
+        "delete" => Box::pin(delete::delete(context, body)).await,
+        "deletecollection" => Box::pin(delete_collection::delete_collection(context, body)).await,
         _ => Err(Status::method_not_allowed().into()),
     }
 }
@@ -107,28 +107,28 @@ pub(crate) fn page_not_found() -> Response {
 }
 
 /// Reads and decodes a body of the resource's own kind, and passes on what was tolerated.
-pub(crate) async fn decode(call: &Call, body: Body, options: &WriteOptions) -> Result<api::Object> {
-    let kind = call.resource.kind;
+pub(crate) async fn decode(context: &RequestContext, body: Body, options: &WriteOptions) -> Result<api::Object> {
+    let kind = context.resource.kind;
     let expected = Expected::of(kind);
-    decode_as(call, body, &expected, options.field_validation).await
+    decode_as(context, body, &expected, options.field_validation).await
 }
 
 /// Reads and decodes a body of another kind.
 pub(crate) async fn decode_as(
-    call: &Call,
+    context: &RequestContext,
     body: Body,
     expected: &Expected<'_>,
     validation: FieldValidation,
 ) -> Result<api::Object> {
     let bytes = body::read(body).await?;
-    let (object, problems) = body::decode(&bytes, call.headers(), expected, validation)?;
-    problems.into_iter().for_each(|problem| call.warn(problem));
+    let (object, problems) = body::decode(&bytes, context.headers(), expected, validation)?;
+    problems.into_iter().for_each(|problem| context.warn(problem));
     Ok(object)
 }
 
 /// A body names the object that the URL names: one without a name was hardly meant to take an object's place.
-pub(crate) fn check_name(call: &Call, object: &api::Object) -> Result<()> {
-    let (own, url) = (object.name(), call.name());
+pub(crate) fn check_name(context: &RequestContext, object: &api::Object) -> Result<()> {
+    let (own, url) = (object.name(), context.name());
     if own == url {
         return Ok(());
     }
@@ -140,15 +140,15 @@ pub(crate) fn check_name(call: &Call, object: &api::Object) -> Result<()> {
 }
 
 /// A body's namespace must be the URL's, and is if it has none. Where there are no namespaces it means nothing.
-pub(crate) fn check_namespace(call: &Call, object: &mut api::Object) -> Result<()> {
-    if !call.resource.kind.is_namespaced() {
+pub(crate) fn check_namespace(context: &RequestContext, object: &mut api::Object) -> Result<()> {
+    if !context.resource.kind.is_namespaced() {
         ObjectMeta::edit(object.metadata_mut()).namespace().unset();
         return Ok(());
     }
     if object.namespace().is_empty() {
-        ObjectMeta::edit(object.metadata_mut()).namespace().set(call.namespace());
+        ObjectMeta::edit(object.metadata_mut()).namespace().set(context.namespace());
     }
-    if object.namespace() == call.namespace() {
+    if object.namespace() == context.namespace() {
         return Ok(());
     }
     let message = "the namespace of the provided object does not match the namespace sent on the request";

@@ -22,7 +22,7 @@ use tokio_tungstenite::{
     },
 };
 
-use crate::{error::Result, request::upgrade, rest::call::Call};
+use crate::{error::Result, request::upgrade, rest::context::RequestContext};
 
 /// What the accepting side adds to a client's key before it hashes it.
 const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
@@ -38,12 +38,12 @@ pub(crate) enum Kind {
 
 /// Answers with a WebSocket that carries these messages and then ends.
 pub(crate) fn answer(
-    call: &Call,
+    context: &RequestContext,
     kind: Kind,
     messages: impl Stream<Item = Bytes> + Send + 'static,
 ) -> Result<Response> {
-    let headers = call.headers();
-    let client = call.extensions().get::<OnUpgrade>().cloned();
+    let headers = context.headers();
+    let client = context.extensions().get::<OnUpgrade>().cloned();
     let (Some(client), Some(key)) = (client, headers.get(header::SEC_WEBSOCKET_KEY)) else {
         return Err(Status::bad_request("Upgrade request required").into());
     };
@@ -58,7 +58,7 @@ pub(crate) fn answer(
     if let Some(chosen) = upgrade::protocols(headers).next().and_then(|name| HeaderValue::from_str(name).ok()) {
         response.headers_mut().insert(header::SEC_WEBSOCKET_PROTOCOL, chosen);
     }
-    call.server.tasks.spawn(FutureExt::boxed(async move {
+    context.server.tasks.spawn(FutureExt::boxed(async move {
         let told = async { tell(TokioIo::new(client.await.map_err(io::Error::other)?), kind, messages).await };
         if let Err(error) = told.await {
             tracing::debug!(%error, "a WebSocket ended");

@@ -40,7 +40,7 @@ pub(crate) mod read;
 
 use encryption::Keyring;
 use namespaces::Namespaces;
-pub(crate) use namespaces::Within;
+pub(crate) use namespaces::ParentPrecondition;
 
 /// Objects with a lifetime share the leases granted within this time, so that a lease stands for many of them.
 const SHARED_LEASE: Duration = Duration::from_secs(60);
@@ -83,15 +83,15 @@ pub(crate) struct Commit<'a> {
     /// Keys this object no longer holds.
     pub release: &'a BTreeSet<String>,
     /// Other objects that change with this one.
-    pub also: &'a [Also],
+    pub extra_writes: &'a [ExtraWrite],
     /// The namespace in which something is made, and its CRD.
-    pub within: [Option<Within>; 2],
+    pub parents: [Option<ParentPrecondition>; 2],
     /// The term in which alone the change may take place.
     pub fence: Option<Fence>,
 }
 
-/// Another object that changes together with one, if it is what it was.
-pub(crate) struct Also {
+/// A write of another object in the same transaction, which fails if that object has changed.
+pub(crate) struct ExtraWrite {
     /// Its storage key.
     pub key: String,
     /// The revision it has.
@@ -111,8 +111,8 @@ impl<'a> Commit<'a> {
             value: None,
             claim: NONE,
             release: NONE,
-            also: &[],
-            within: [None, None],
+            extra_writes: &[],
+            parents: [None, None],
             fence: None,
         }
     }
@@ -250,8 +250,8 @@ impl Storage {
         }];
         compare.extend(conditions);
         compare.extend(commit.claim.iter().map(|claim| absent(claim)));
-        compare.extend(commit.also.iter().map(|also| unchanged(&also.key, also.revision)));
-        compare.extend(commit.within.iter().flatten().map(|within| unchanged(&within.key, within.revision)));
+        compare.extend(commit.extra_writes.iter().map(|write| unchanged(&write.key, write.revision)));
+        compare.extend(commit.parents.iter().flatten().map(|parent| unchanged(&parent.key, parent.revision)));
         let mut success = vec![match value {
             None => delete(key.clone()),
             Some(value) => put(key.clone(), value, self.lease(commit.resource.kind.lifetime_seconds).await?),
@@ -262,7 +262,7 @@ impl Storage {
         }
         success.extend(commit.claim.iter().map(|claim| put(claim.clone().into(), key.clone(), 0)));
         success.extend(commit.release.iter().map(|claim| delete(claim.clone().into())));
-        success.extend(commit.also.iter().map(|also| put(also.key.clone().into(), also.value.clone(), 0)));
+        success.extend(commit.extra_writes.iter().map(|write| put(write.key.clone().into(), write.value.clone(), 0)));
         let failure =
             vec![RequestOp { request: Some(Request::RequestRange(RangeRequest { key, ..RangeRequest::default() })) }];
         let proposal = Proposal { fence: commit.fence.map(|fence| fence.term), ..Proposal::default() };
@@ -290,7 +290,7 @@ impl Storage {
         // Which of the other conditions failed is told by looking; a replica that lags takes it for the second.
         let view = self.view();
         let claimed = commit.claim.iter().any(|claim| view.get(claim.as_bytes()).is_some());
-        let depends = !commit.also.is_empty() || commit.within.iter().any(Option::is_some);
+        let depends = !commit.extra_writes.is_empty() || commit.parents.iter().any(Option::is_some);
         Ok(if claimed || !depends { Committed::Claimed } else { Committed::Outdated })
     }
 

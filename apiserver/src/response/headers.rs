@@ -26,13 +26,13 @@ pub(crate) fn respond(code: StatusCode, encoding: Encoding, body: Body) -> Respo
     response
 }
 
-/// What the request says about the form of its answer, kept while it is served.
-pub(crate) struct Wishes {
+/// What a request asks of its response: the audit ID and the encoding of a Status.
+pub(crate) struct ResponseOptions {
     audit_id: HeaderValue,
     encoding: Option<Encoding>,
 }
 
-impl Wishes {
+impl ResponseOptions {
     /// Reads them from a request's head.
     pub(crate) fn new(headers: &HeaderMap, query: &Query, chance: &Env) -> Self {
         let audit_id = headers.get("audit-id").map(HeaderValue::as_bytes).filter(|id| !id.is_empty());
@@ -50,7 +50,7 @@ impl Wishes {
     }
 
     /// Completes an answer.
-    pub(crate) fn fulfil(self, mut response: Response) -> Response {
+    pub(crate) fn apply(self, mut response: Response) -> Response {
         if let Some(status) = response.extensions_mut().remove::<Status>()
             && let Some(encoding) = self.encoding
         {

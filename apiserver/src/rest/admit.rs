@@ -10,7 +10,7 @@ use api::{
 };
 use apimachinery::percent;
 
-use super::call::{Admitted, Call};
+use super::context::{Admitted, RequestContext};
 use crate::{
     admission::{
         Operation,
@@ -21,31 +21,33 @@ use crate::{
 };
 
 /// Admits the body of a POST to a subresource.
-pub(crate) async fn create(call: &Call, body: &mut Object) -> Result<()> {
-    let change = call.target().change(Operation::Create, None);
-    let Some(hooks) = call.hooks(&change).await? else { return Ok(()) };
+pub(crate) async fn create(context: &RequestContext, body: &mut Object) -> Result<()> {
+    let change = context.target().change(Operation::Create, None);
+    let Some(hooks) = context.hooks(&change).await? else { return Ok(()) };
     let freshness = &Freshness::new(true, None);
-    let request = Request { change, hooks, options: Options::Write(call.query()), freshness };
+    let request = Request { change, hooks, options: Options::Write(context.query()), freshness };
     Box::pin(request.admit(Some(body))).await
 }
 
 /// Admits `exec`, `attach`, `portforward` and `proxy`. The handler gets the options that the hooks have seen last.
-pub(crate) async fn connect(call: &mut Call) -> Result<()> {
-    let Some(subresource) = call.subresource.filter(|subresource| subresource.is_connection()) else { return Ok(()) };
-    let change = call.target().change(Operation::Connect, None);
-    let Some(hooks) = call.hooks(&change).await? else { return Ok(()) };
-    let given = options(call, subresource.kind)?;
+pub(crate) async fn connect(context: &mut RequestContext) -> Result<()> {
+    let Some(subresource) = context.subresource.filter(|subresource| subresource.is_connection()) else {
+        return Ok(());
+    };
+    let change = context.target().change(Operation::Connect, None);
+    let Some(hooks) = context.hooks(&change).await? else { return Ok(()) };
+    let given = options(context, subresource.kind)?;
     let (mut admitted, freshness) = (given.clone(), &Freshness::new(true, None));
     Request { change, hooks, options: Options::Connect, freshness }.admit(Some(&mut admitted)).await?;
 
     if subresource.name == "proxy" {
         let path = PodProxyOptions::like(&admitted).path();
-        if query::decode(call.proxy_path()).as_deref() != Some(path) {
+        if query::decode(context.proxy_path()).as_deref() != Some(path) {
             let segments: Vec<String> = path.trim_start_matches('/').split('/').map(percent::encode).collect();
-            call.admitted = Some(Admitted::ProxyPath(format!("/{}", segments.join("/"))));
+            context.admitted = Some(Admitted::ProxyPath(format!("/{}", segments.join("/"))));
         }
     } else if admitted != given {
-        call.admitted = Some(Admitted::Query(Query::parse(&query(&admitted))?));
+        context.admitted = Some(Admitted::Query(Query::parse(&query(&admitted))?));
     }
     Ok(())
 }
@@ -66,17 +68,17 @@ fn clean(path: &str) -> String {
 }
 
 /// The options of a connection as an object of `kind`, such as PodExecOptions.
-fn options(call: &Call, kind: &str) -> Result<Object> {
+fn options(context: &RequestContext, kind: &str) -> Result<Object> {
     let mut options = Object::of("v1", kind).ok_or_else(|| Status::internal(format!("no type for {kind}")))?;
-    if call.info().subresource() == "proxy" {
-        let path = query::decode(call.proxy_path()).ok_or_else(|| Status::bad_request("the path cannot be read"))?;
+    if context.info().subresource() == "proxy" {
+        let path = query::decode(context.proxy_path()).ok_or_else(|| Status::bad_request("the path cannot be read"))?;
         if !path.is_empty() {
             PodProxyOptions::edit(&mut options).path().set(clean(&path));
         }
         return Ok(options);
     }
 
-    let query = call.query();
+    let query = context.query();
     for (key, value) in query.pairs() {
         let Some((_, field)) = options.body.ty().field(key) else { continue };
         match field.kind {

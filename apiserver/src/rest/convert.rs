@@ -8,7 +8,7 @@ use std::sync::Arc;
 use api::{Object, stored::StoredObject};
 use bytes::Bytes;
 
-use super::call::Call;
+use super::context::RequestContext;
 use crate::{
     access::authorization::authorized::Authorized,
     error::Result,
@@ -41,7 +41,7 @@ pub(crate) fn resource(server: &Server, request: &Authorized, asked: Arc<Resourc
     }
 }
 
-impl Call {
+impl RequestContext {
     /// The converter for a get, list or watch, if one is needed.
     pub(crate) fn converter_for_reading(&self) -> Result<Option<Arc<Converter>>> {
         let converter = self.server.conversions.of(self.resource.kind)?;

@@ -10,33 +10,38 @@ use http::{HeaderValue, header};
 use crate::{
     error::{Error, Result},
     request::options::WriteOptions,
-    rest::call::{Call, Live},
+    rest::context::{Live, RequestContext},
 };
 
 const NAME: usize = 128;
 
 /// Records what the manager changed. A write that changes nothing leaves every entry as it is.
-pub(crate) fn update(call: &Call, live: Option<&Live>, object: &mut Object, options: &WriteOptions) {
-    with_writer(call, options, |writer| {
+pub(crate) fn update(context: &RequestContext, live: Option<&Live>, object: &mut Object, options: &WriteOptions) {
+    with_writer(context, options, |writer| {
         managed_fields::update(writer, live.map(|live| &live.object), object);
     });
 }
 
 /// The live object with a configuration applied to it, defaults included.
-pub(crate) fn apply(call: &Call, live: Option<&Live>, config: &Object, options: &WriteOptions) -> Result<Object> {
-    let applied = with_writer(call, options, |writer| {
+pub(crate) fn apply(
+    context: &RequestContext,
+    live: Option<&Live>,
+    config: &Object,
+    options: &WriteOptions,
+) -> Result<Object> {
+    let applied = with_writer(context, options, |writer| {
         managed_fields::apply(writer, options.force == Some(true), live.map(|live| &live.object), config)
     });
     let mut object = applied.map_err(refused)?.object;
-    call.resource.kind.default(&mut object);
+    context.resource.kind.default(&mut object);
     Ok(object)
 }
 
-fn with_writer<T>(call: &Call, options: &WriteOptions, act: impl FnOnce(&Writer<'_>) -> T) -> T {
-    let kind = call.resource.kind;
-    let manager = manager(call, options);
-    let (api_version, now) = (kind.api_version(), api::time::format(call.env().now()));
-    let subresource = call.info().subresource();
+fn with_writer<T>(context: &RequestContext, options: &WriteOptions, act: impl FnOnce(&Writer<'_>) -> T) -> T {
+    let kind = context.resource.kind;
+    let manager = manager(context, options);
+    let (api_version, now) = (kind.api_version(), api::time::format(context.env().now()));
+    let subresource = context.info().subresource();
     act(&Writer {
         manager: &manager,
         api_version: &api_version,
@@ -47,11 +52,11 @@ fn with_writer<T>(call: &Call, options: &WriteOptions, act: impl FnOnce(&Writer<
 }
 
 /// The named manager, or the program that calls.
-fn manager(call: &Call, options: &WriteOptions) -> String {
+fn manager(context: &RequestContext, options: &WriteOptions) -> String {
     if !options.field_manager.is_empty() {
         return options.field_manager.clone();
     }
-    let agent = call.headers().get(header::USER_AGENT).map(HeaderValue::as_bytes).unwrap_or_default();
+    let agent = context.headers().get(header::USER_AGENT).map(HeaderValue::as_bytes).unwrap_or_default();
     let agent = String::from_utf8_lossy(agent);
     let program = agent.split('/').next().unwrap_or_default();
     let mut name: String = program.chars().filter(|letter| !letter.is_control()).collect();

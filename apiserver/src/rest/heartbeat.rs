@@ -16,7 +16,7 @@ use kontiki_api::{
 use store::Store;
 use tokio::{sync::watch, time::sleep};
 
-use super::call::Call;
+use super::context::RequestContext;
 use crate::request::options::WriteOptions;
 
 pub(crate) const GROUP: &str = "coordination.k8s.io";
@@ -24,19 +24,19 @@ pub(crate) const PLURAL: &str = "leases";
 /// How often the Leases are stored while they are watched. With a renewal every 3 s, a Lease of 10 s never looks expired.
 const WHILE_WATCHED: Duration = Duration::from_secs(5);
 
-pub(super) fn concerns_node_leases(call: &Call) -> bool {
-    let kind = call.resource.kind;
-    kind.plural == PLURAL && kind.group == GROUP && matches!(call.namespace(), NAMESPACE | "")
+pub(super) fn concerns_node_leases(context: &RequestContext) -> bool {
+    let kind = context.resource.kind;
+    kind.plural == PLURAL && kind.group == GROUP && matches!(context.namespace(), NAMESPACE | "")
 }
 
 /// Whether a write says that it is a heartbeat, and changes nothing but the time of the renewal.
-pub(super) fn is_heartbeat(call: &Call, options: &WriteOptions, old: &Object, new: &Object) -> bool {
+pub(super) fn is_heartbeat(context: &RequestContext, options: &WriteOptions, old: &Object, new: &Object) -> bool {
     let promises = |lease: &Object, annotation| lease.annotation(annotation).is_some_and(|time| !time.is_empty());
     let is_renewed = |lease: &Object| Lease::of(lease).spec().renew_time().is_set();
     options.heartbeat
         && !options.dry_run
-        && concerns_node_leases(call)
-        && call.fence().is_none()
+        && concerns_node_leases(context)
+        && context.fence().is_none()
         && is_renewed(old)
         && is_renewed(new)
         // The controllers read these promises from the stored Lease. With the first, they would count from the stored renewal.
@@ -56,16 +56,16 @@ fn without_times(lease: &Object) -> Object {
 }
 
 /// Whether the request reads or changes Leases whose last heartbeats may not be stored.
-pub(crate) fn needs_stored(call: &Call) -> bool {
-    let is_heartbeat = || call.verb() == "patch" && call.query().is_true("heartbeat");
-    concerns_node_leases(call) && call.verb() != "create" && !is_heartbeat()
+pub(crate) fn needs_stored(context: &RequestContext) -> bool {
+    let is_heartbeat = || context.verb() == "patch" && context.query().is_true("heartbeat");
+    concerns_node_leases(context) && context.verb() != "create" && !is_heartbeat()
 }
 
 /// Has those heartbeats stored. If that fails the request is still served, as it would be after a change of leader.
-pub(crate) async fn store_for(call: &Call) {
-    let is_one = !call.namespace().is_empty() && !call.name().is_empty();
-    let key = is_one.then(|| call.target().key());
-    flush(call.server.storage.store(), key.as_deref()).await;
+pub(crate) async fn store_for(context: &RequestContext) {
+    let is_one = !context.namespace().is_empty() && !context.name().is_empty();
+    let key = is_one.then(|| context.target().key());
+    flush(context.server.storage.store(), key.as_deref()).await;
 }
 
 async fn flush(store: &Store, key: Option<&str>) {
@@ -81,8 +81,8 @@ pub(crate) struct Watched(Arc<watch::Sender<usize>>);
 
 impl Watched {
     /// `None` for other watches.
-    pub(crate) fn by(call: &Call) -> Option<Self> {
-        let watches = concerns_node_leases(call).then_some(&call.server.lease_watches)?;
+    pub(crate) fn by(context: &RequestContext) -> Option<Self> {
+        let watches = concerns_node_leases(context).then_some(&context.server.lease_watches)?;
         watches.send_modify(|count| *count += 1);
         Some(Self(watches.clone()))
     }

@@ -5,13 +5,13 @@
 
 use api::status::Status;
 
-use super::call::Call;
+use super::context::RequestContext;
 use crate::{
     access::authorization::Attributes, error::Result, registry::storage::continue_token::ContinueToken,
     request::options::ListOptions,
 };
 
-impl Call {
+impl RequestContext {
     /// The first revision that the caller may read with `verb`, if that is later than `wanted`.
     pub(crate) async fn first_readable_after(&self, wanted: i64, verb: &str) -> Option<i64> {
         let deleted = self.server.storage.namespace_deleted_after(self.info().scope(), wanted)?;

@@ -12,14 +12,16 @@ use api::{
     },
 };
 
-use crate::{admission::dynamic::evaluation::off_request_thread, error::Result, registry::random, rest::call::Call};
+use crate::{
+    admission::dynamic::evaluation::off_request_thread, error::Result, registry::random, rest::context::RequestContext,
+};
 
 /// Metadata that clients may write in vain: only the server sets it.
 const SERVER_SET: [&str; 6] =
     ["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "selfLink", "resourceVersion"];
 
 /// Leaves each owner once, and tells the client if one stood there twice.
-pub(crate) fn distinct_owners(call: &Call, object: &mut Object, when: &str) {
+pub(crate) fn distinct_owners(context: &RequestContext, object: &mut Object, when: &str) {
     let owners = view::metadata(&*object).owner_references().as_node().map(Node::items).unwrap_or_default();
     let repeated =
         |(at, owner): (usize, &Node)| owners[..at].contains(owner).then(|| OwnerReference::of(owner).uid().to_owned());
@@ -35,13 +37,13 @@ pub(crate) fn distinct_owners(call: &Call, object: &mut Object, when: &str) {
     }
     ObjectMeta::edit(object.metadata_mut()).owner_references().set(distinct);
     let uids = Vec::from_iter(uids).join(", ");
-    call.warn(format!(
+    context.warn(format!(
         ".metadata.ownerReferences contains duplicate entries{when}; API server dedups owner references in 1.20+, and may reject such requests as early as 1.24; please fix your requests; duplicate UID(s) observed: {uids}"
     ));
 }
 
 /// Makes a draft a new object.
-pub(crate) fn create(call: &Call, name: &str, object: &mut Object) {
+pub(crate) fn create(context: &RequestContext, name: &str, object: &mut Object) {
     let metadata = object.metadata_mut();
     for field in SERVER_SET {
         metadata.remove(field);
@@ -50,17 +52,17 @@ pub(crate) fn create(call: &Call, name: &str, object: &mut Object) {
     if !name.is_empty() {
         metadata.name().set(name);
     }
-    if !call.namespace().is_empty() {
-        metadata.namespace().set(call.namespace());
+    if !context.namespace().is_empty() {
+        metadata.namespace().set(context.namespace());
     }
-    metadata.uid().set(random::uuid(call.env()));
-    metadata.creation_timestamp().set(api::time::format(call.env().now()));
-    call.resource.kind.prepare_for_create(object);
+    metadata.uid().set(random::uuid(context.env()));
+    metadata.creation_timestamp().set(api::time::format(context.env().now()));
+    context.resource.kind.prepare_for_create(object);
 }
 
 /// Makes a draft the successor of an object: what the server set stays, and the other half (status for the main
 /// resource, the rest for the status) does too.
-pub(crate) fn update(call: &Call, object: &mut Object, old: &Object) {
+pub(crate) fn update(context: &RequestContext, object: &mut Object, old: &Object) {
     for field in SERVER_SET {
         // A client may leave these out. Another uid or grace period is an error that validation reports, as is a deletion that nobody began.
         let reported = match field {
@@ -77,18 +79,18 @@ pub(crate) fn update(call: &Call, object: &mut Object, old: &Object) {
             None => drop(object.metadata_mut().remove(field)),
         }
     }
-    match call.info().subresource() {
-        "" | "scale" => call.resource.kind.prepare_for_update(object, old),
-        "status" => call.resource.kind.prepare_for_status_update(object, old),
-        part => call.resource.kind.prepare_for_part_update(part, object, old),
+    match context.info().subresource() {
+        "" | "scale" => context.resource.kind.prepare_for_update(object, old),
+        "status" => context.resource.kind.prepare_for_status_update(object, old),
+        part => context.resource.kind.prepare_for_part_update(part, object, old),
     }
 }
 
 /// Checks an object, and the step from the old one.
-pub(crate) fn validate(call: &Call, object: &Object, old: Option<&Object>) -> Result<()> {
-    let kind = call.resource.kind;
-    let errors = match (old, call.info().subresource()) {
-        _ if kind.custom.is_some() => kind.validate_custom(object, old, call).unwrap_or_default(),
+pub(crate) fn validate(context: &RequestContext, object: &Object, old: Option<&Object>) -> Result<()> {
+    let kind = context.resource.kind;
+    let errors = match (old, context.info().subresource()) {
+        _ if kind.custom.is_some() => kind.validate_custom(object, old, context).unwrap_or_default(),
         (None, _) => kind.validate(object),
         (Some(old), "" | "scale") => kind.validate_update(object, old),
         (Some(old), "status") => kind.validate_status_update(object, old),
@@ -102,7 +104,7 @@ pub(crate) fn validate(call: &Call, object: &Object, old: Option<&Object>) -> Re
     Err(Status::invalid(kind.storage().grouped_kind(), object.name(), &errors).into())
 }
 
-impl api::custom::RuleHost for Call {
+impl api::custom::RuleHost for RequestContext {
     fn warn(&self, warning: String) {
         self.warnings.add(warning);
     }
@@ -113,9 +115,9 @@ impl api::custom::RuleHost for Call {
 }
 
 /// True when nothing holds an object any longer whose deletion has begun.
-pub(crate) fn is_released(call: &Call, object: &Object) -> bool {
+pub(crate) fn is_released(context: &RequestContext, object: &Object) -> bool {
     let grace = view::metadata(object).deletion_grace_period_seconds().unwrap_or_default();
-    object.is_deleting() && grace == 0 && object.finalizers().next().is_none() && !(call.resource.kind.held)(object)
+    object.is_deleting() && grace == 0 && object.finalizers().next().is_none() && !(context.resource.kind.held)(object)
 }
 
 #[cfg(test)]

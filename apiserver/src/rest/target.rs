@@ -1,10 +1,10 @@
-//! The object that a call acts on. Its storage key, its admission and its memory budget all come from this value.
+//! The object that a request acts on. Its storage key, its admission and its memory budget all come from this value.
 //!
 //! The resource and the namespace are always the authorized ones. So is the name, except in the three cases below.
 
 use api::{Object, status::Status, stored::StoredObject};
 
-use super::call::{Call, Live};
+use super::context::{Live, RequestContext};
 use crate::{
     admission::{Change, Operation},
     error::{Error, Result},
@@ -14,14 +14,14 @@ use crate::{
 
 #[derive(Clone, Copy)]
 pub(crate) struct Target<'a> {
-    call: &'a Call,
+    context: &'a RequestContext,
     name: &'a str,
 }
 
-impl Call {
+impl RequestContext {
     /// The object that the request names. That of a subresource is its parent, such as the pod of a binding.
     pub(crate) fn target(&self) -> Target<'_> {
-        Target { call: self, name: self.name() }
+        Target { context: self, name: self.name() }
     }
 
     /// The object that a POST to a collection creates, with a name from its body, from `generateName` or from admission.
@@ -44,13 +44,13 @@ impl Call {
         if !is_authorized {
             return Err(Status::internal(format!("the request is not authorized for the object {name:?}")).into());
         }
-        Ok(Target { call: self, name })
+        Ok(Target { context: self, name })
     }
 }
 
 impl<'a> Target<'a> {
-    pub(crate) fn call(self) -> &'a Call {
-        self.call
+    pub(crate) fn context(self) -> &'a RequestContext {
+        self.context
     }
 
     pub(crate) fn name(self) -> &'a str {
@@ -58,29 +58,29 @@ impl<'a> Target<'a> {
     }
 
     pub(crate) fn key(self) -> String {
-        self.call.resource.key(self.call.namespace(), self.name)
+        self.context.resource.key(self.context.namespace(), self.name)
     }
 
     pub(crate) fn not_found(self) -> Error {
-        Status::not_found(self.call.resource.kind.resource(), self.name).into()
+        Status::not_found(self.context.resource.kind.resource(), self.name).into()
     }
 
     /// The object as the local replica has it, not decoded.
     pub(crate) fn stored(self) -> Result<Option<StoredObject>> {
-        let storage = &self.call.server.storage;
-        storage.get_in(&storage.view(), &self.call.resource, self.call.namespace(), self.name)
+        let storage = &self.context.server.storage;
+        storage.get_in(&storage.view(), &self.context.resource, self.context.namespace(), self.name)
     }
 
     /// The object's present state; the latest one when `fresh`.
     pub(crate) async fn load(self, fresh: bool) -> Result<Option<Live>> {
-        let storage = &self.call.server.storage;
+        let storage = &self.context.server.storage;
         if fresh {
             storage.barrier().await?;
         }
 
         let Some(row) = storage.view().get(self.key().as_bytes()) else { return Ok(None) };
         let json = storage.text(&row)?;
-        let object = self.call.decode_stored(&json, row.mod_revision).await?;
+        let object = self.context.decode_stored(&json, row.mod_revision).await?;
         Ok(Some(Live { object, revision: row.mod_revision, json }))
     }
 
@@ -91,21 +91,21 @@ impl<'a> Target<'a> {
 
     /// A write of the object, as the memory budget sees it.
     pub(crate) fn write(self) -> Write<'a> {
-        let call = self.call;
+        let context = self.context;
         Write {
-            user: call.user(),
-            is_control_plane: call.fence().is_some(),
-            resource: &call.resource,
-            subresource: call.info().subresource(),
-            namespace: call.namespace(),
+            user: context.user(),
+            is_control_plane: context.fence().is_some(),
+            resource: &context.resource,
+            subresource: context.info().subresource(),
+            namespace: context.namespace(),
             name: self.name,
         }
     }
 
     /// The circumstances of a change, for admission.
     pub(crate) fn change(self, operation: Operation, old: Option<&'a Object>) -> Change<'a> {
-        let call = self.call;
-        let server = &call.server;
+        let context = self.context;
+        let server = &context.server;
         Change {
             storage: &server.storage,
             config: &server.config,
@@ -115,16 +115,16 @@ impl<'a> Target<'a> {
             webhooks: &server.webhooks,
             policy_metrics: &server.policy_metrics,
             conversions: &server.conversions,
-            user: call.user(),
-            kind: call.resource.kind,
-            subresource: call.info().subresource(),
-            namespace: call.namespace(),
+            user: context.user(),
+            kind: context.resource.kind,
+            subresource: context.info().subresource(),
+            namespace: context.namespace(),
             name: self.name,
-            authorized_name: call.name(),
+            authorized_name: context.name(),
             operation,
             old,
-            warnings: &call.warnings,
-            annotations: Annotations::of(call.extensions()),
+            warnings: &context.warnings,
+            annotations: Annotations::of(context.extensions()),
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::{
     registry::memory::{Pending, Write},
     registry::{
         allocator,
-        storage::{Commit, Committed, Expected, Within},
+        storage::{Commit, Committed, Expected, ParentPrecondition},
     },
     request::options::WriteOptions,
     response::encode::Raw,
@@ -18,7 +18,7 @@ use crate::{
 };
 
 use super::{
-    call::{Call, Live, Written},
+    context::{Live, RequestContext, Written},
     target::Target,
 };
 
@@ -85,18 +85,18 @@ pub(crate) async fn write_as(
     draft: Drafter<'_>,
     subject: Subject<'_>,
 ) -> Result<Written> {
-    let call = target.call();
+    let context = target.context();
     let (mut fresh, mut round) = (false, 1);
     loop {
         let live = match presence {
-            Presence::Absent if fresh => call.server.storage.barrier().await.map(|_| None)?,
+            Presence::Absent if fresh => context.server.storage.barrier().await.map(|_| None)?,
             Presence::Absent => None,
             Presence::Present | Presence::Either => target.load(fresh).await?,
         };
         let permitted = match (&live, presence) {
             (None, Presence::Present) => Err(target.not_found()),
             // An update or apply that finds nothing creates, which is a right of its own.
-            (None, Presence::Either) => call.authorize_also("create").await,
+            (None, Presence::Either) => context.authorize_also("create").await,
             _ => Ok(()),
         };
         let attempt = match permitted {
@@ -104,8 +104,8 @@ pub(crate) async fn write_as(
             Err(error) => Err(error),
         };
         match attempt {
-            Ok(Attempt::Done(written)) if !written.created && call.env().has(InjectedBug::RefuseWhatIsDone) => {
-                return Err(Status::modified(call.resource.kind.resource(), target.name()).into());
+            Ok(Attempt::Done(written)) if !written.created && context.env().has(InjectedBug::RefuseWhatIsDone) => {
+                return Err(Status::modified(context.resource.kind.resource(), target.name()).into());
             }
             Ok(Attempt::Done(written)) => return Ok(written),
             // A name that is taken stays taken. An address that was picked and is taken by now is picked again.
@@ -125,7 +125,7 @@ pub(crate) async fn write_as(
 
 /// The refusal of a name that is taken. It says so if the name will soon be free.
 fn already_exists(target: Target<'_>) -> Error {
-    let mut status = Status::already_exists(target.call().resource.kind.resource(), target.name());
+    let mut status = Status::already_exists(target.context().resource.kind.resource(), target.name());
     if target.stored().is_ok_and(|holder| holder.is_some_and(|holder| holder.header().deleting)) {
         status.message.insert_str(0, "object is being deleted: ");
     }
@@ -138,41 +138,48 @@ fn is_taken(error: &Error) -> bool {
 
 /// The namespace and the CRD of something new. Asked before admission looks at it: what that finds has to hold when the object
 /// is written.
-async fn within(call: &Call, old: Option<&Object>) -> Result<[Option<Within>; 2]> {
-    let kind = call.resource.kind;
+async fn parent_preconditions(
+    context: &RequestContext,
+    old: Option<&Object>,
+) -> Result<[Option<ParentPrecondition>; 2]> {
+    let kind = context.resource.kind;
     if old.is_some() {
         return Ok([None, None]);
     }
-    let namespace = if kind.is_namespaced() { call.server.storage.within(call.namespace()).await? } else { None };
+    let namespace = if kind.is_namespaced() {
+        context.server.storage.namespace_precondition(context.namespace()).await?
+    } else {
+        None
+    };
     let has_definition = kind.custom.is_some() && !kontiki_api::is_built_in(kind.group, kind.plural);
-    Ok([namespace, has_definition.then(|| definition(call)).transpose()?])
+    Ok([namespace, has_definition.then(|| definition(context)).transpose()?])
 }
 
 /// The CRD of a custom resource, unless its deletion has begun: an object created after that would outlive it.
-fn definition(call: &Call) -> Result<Within> {
-    let (storage, kind) = (&call.server.storage, call.resource.kind);
+fn definition(context: &RequestContext) -> Result<ParentPrecondition> {
+    let (storage, kind) = (&context.server.storage, context.resource.kind);
     let name = format!("{}.{}", kind.plural, kind.group);
     let definitions = storage.resources().get("apiextensions.k8s.io", "customresourcedefinitions");
-    let definitions = definitions.ok_or_else(|| call.not_found())?;
+    let definitions = definitions.ok_or_else(|| context.not_found())?;
     let key = definitions.key("", &name);
-    let row = storage.view().get(key.as_bytes()).ok_or_else(|| call.not_found())?;
+    let row = storage.view().get(key.as_bytes()).ok_or_else(|| context.not_found())?;
     // A CRD is large, and is decoded only while the registry has not seen this revision.
-    let is_deleting = match call.server.custom.definitions().get(&name) {
+    let is_deleting = match context.server.custom.definitions().get(&name) {
         Some(known) if known.resource_version().parse::<i64>() == Ok(row.mod_revision) => known.is_deleting(),
         _ => storage.decode(&definitions, &row)?.header().deleting,
     };
     if is_deleting {
         let why = "create not allowed while custom resource definition is terminating";
-        return Err(Status::forbidden(kind.resource(), call.name(), why).into());
+        return Err(Status::forbidden(kind.resource(), context.name(), why).into());
     }
-    Ok(Within { key, revision: row.mod_revision })
+    Ok(ParentPrecondition { key, revision: row.mod_revision })
 }
 
 /// What the server sets between mutating admission and validation.
-fn prepare_admitted(call: &Call, name: &str, object: &mut Object, old: Option<&Object>, is_applied: bool) {
-    prepare::distinct_owners(call, object, " after mutating admission happens");
-    let Some(old) = old else { return prepare::create(call, name, object) };
-    prepare::update(call, object, old);
+fn prepare_admitted(context: &RequestContext, name: &str, object: &mut Object, old: Option<&Object>, is_applied: bool) {
+    prepare::distinct_owners(context, object, " after mutating admission happens");
+    let Some(old) = old else { return prepare::create(context, name, object) };
+    prepare::update(context, object, old);
     if is_applied {
         managed_fields::keep_times_if_unchanged(object, old);
     }
@@ -186,40 +193,40 @@ async fn attempt(
     subject: Subject<'_>,
     fresh: &mut bool,
 ) -> Result<Attempt<Written>> {
-    let call = target.call();
-    let kind = call.resource.kind;
+    let context = target.context();
+    let kind = context.resource.kind;
     if live.is_none() && kind.custom.is_none() && !kind.verbs.contains(&"create") {
         return Err(Status::method_not_allowed().into());
     }
     let Draft { mut object, owned, revision } = draft(live.as_ref())?;
-    let overwrites = call.env().has(InjectedBug::OverwriteOthers);
+    let overwrites = context.env().has(InjectedBug::OverwriteOthers);
     if live.as_ref().is_some_and(|live| revision.is_some_and(|revision| revision != live.revision)) && !overwrites {
         return Err(Status::modified(kind.resource(), target.name()).into());
     }
     let old = live.as_ref().map(|live| &live.object);
     api::limits::check(kind.storage().grouped_kind(), &object, old).map_err(Error)?;
-    prepare::distinct_owners(call, &mut object, "");
+    prepare::distinct_owners(context, &mut object, "");
     // Ownership counts what the client sent, before the server adds anything of its own.
     if !owned {
-        field_manager::update(call, live.as_ref(), &mut object, options);
+        field_manager::update(context, live.as_ref(), &mut object, options);
     }
     let operation = if old.is_some() { Operation::Update } else { Operation::Create };
     let change = target.change(operation, old);
-    let within = within(call, old).await?;
+    let parents = parent_preconditions(context, old).await?;
     admission::mutate(&change, &mut object).await?;
-    let dynamic = Dynamic::select(call, &change, subject).await?;
+    let dynamic = Dynamic::select(context, &change, subject).await?;
     let renamed = match &dynamic {
         Some(dynamic) => Box::pin(dynamic.mutate(&change, &mut object, fresh)).await?,
         None => None,
     };
-    let target = renamed.as_deref().map_or(Ok(target), |name| call.new_object(name))?;
+    let target = renamed.as_deref().map_or(Ok(target), |name| context.new_object(name))?;
     let change = Change { name: target.name(), ..change };
     admission::complete(&change, &mut object).await?;
-    let is_copy = old.is_none() && call.verb() == "create" && !matches!(object.resource_version(), "" | "0");
-    prepare_admitted(call, target.name(), &mut object, old, owned);
-    prepare::validate(call, &object, old)?;
-    if call.info().subresource().is_empty() {
-        kind.advise(&object, old).into_iter().for_each(|warning| call.warn(warning));
+    let is_copy = old.is_none() && context.verb() == "create" && !matches!(object.resource_version(), "" | "0");
+    prepare_admitted(context, target.name(), &mut object, old, owned);
+    prepare::validate(context, &object, old)?;
+    if context.info().subresource().is_empty() {
+        kind.advise(&object, old).into_iter().for_each(|warning| context.warn(warning));
     }
     admission::validate(&change, &object).await?;
     if let Some(dynamic) = &dynamic {
@@ -230,7 +237,7 @@ async fn attempt(
     if is_copy && !options.dry_run {
         return Err(Status::bad_request("resourceVersion should not be set on objects to be created").into());
     }
-    commit(target, &change, live.as_ref(), object, within, options, *fresh).await
+    commit(target, &change, live.as_ref(), object, parents, options, *fresh).await
 }
 
 /// The result of an update that has made no new revision.
@@ -241,15 +248,15 @@ fn at_revision(mut object: Object, stored: &Bytes, revision: i64) -> Attempt<Wri
 
 /// Fits a write into the memory budget. `old` and `new` are the object's sizes; a write that removes it is never refused.
 fn budget<'a>(
-    call: &'a Call,
+    context: &'a RequestContext,
     write: &Write<'_>,
     old: Option<usize>,
     new: Option<usize>,
     options: &WriteOptions,
 ) -> Result<Pending<'a>> {
-    let memory = &call.server.memory;
+    let memory = &context.server.memory;
     new.map_or(Ok(()), |_| memory.throttle(write))?;
-    let pending = memory.admit(call.server.storage.store(), write, old, new.unwrap_or(0))?;
+    let pending = memory.admit(context.server.storage.store(), write, old, new.unwrap_or(0))?;
     if let Some(old) = old.filter(|_| !options.dry_run) {
         memory.replace(write, old);
     }
@@ -262,60 +269,62 @@ async fn commit(
     change: &Change<'_>,
     live: Option<&Live>,
     mut object: Object,
-    within: [Option<Within>; 2],
+    parents: [Option<ParentPrecondition>; 2],
     options: &WriteOptions,
     fresh: bool,
 ) -> Result<Attempt<Written>> {
-    let call = target.call();
-    let kind = call.resource.kind;
+    let context = target.context();
+    let kind = context.resource.kind;
     let old = change.old;
-    // A conversion webhook is called before the quota's turn is taken, and only once if it fails.
-    let stored = match call.stored_value(&mut object).await {
+    // A conversion webhook is called before the quota's lock is taken, and only once if it fails.
+    let stored = match context.stored_value(&mut object).await {
         Ok(stored) => stored,
         Err(error) => return Ok(Attempt::Unknown(error)),
     };
     let json = stored.slice(1..);
     let (write, old_bytes) = (target.write(), live.map(|live| live.json.len()));
     let growth = write.refusable_growth(old_bytes, json.len());
-    let charges = resource_quota::charge(change, &call.server.turns, &object, growth).await?;
+    let charges = resource_quota::charge(change, &context.server.quota_locks, &object, growth).await?;
     if let Some(live) = live
         && live.json == json
     {
         // Nothing changes: nothing is written. A replica that lags must not say so.
         return Ok(if fresh { at_revision(object, &stored, live.revision) } else { Attempt::Stale });
     }
-    let gone = old.is_some() && prepare::is_released(call, &object);
+    let gone = old.is_some() && prepare::is_released(context, &object);
     let (claim, release) = allocator::difference(kind, old, (!gone).then_some(&object));
     let key = target.key();
-    if let Some(live) = live.filter(|live| heartbeat::is_heartbeat(call, options, &live.object, &object)) {
-        match Box::pin(call.server.storage.defer(&key, live.revision, stored.clone())).await {
+    if let Some(live) = live.filter(|live| heartbeat::is_heartbeat(context, options, &live.object, &object)) {
+        match Box::pin(context.server.storage.defer(&key, live.revision, stored.clone())).await {
             Ok(true) => return Ok(at_revision(object, &stored, live.revision)),
             Ok(false) => {}
             Err(error) => return Ok(Attempt::Unknown(error)),
         }
     }
-    let _pending = budget(call, &write, old_bytes, (!gone).then_some(json.len()), options)?;
+    let _pending = budget(context, &write, old_bytes, (!gone).then_some(json.len()), options)?;
     let commit = Commit {
-        resource: &call.resource,
+        resource: &context.resource,
         key: &key,
         expected: live.map_or(Expected::Absent, |live| Expected::Revision(live.revision)),
         value: (!gone).then_some(&stored),
         claim: &claim,
         release: &release,
-        also: &charges.sums,
-        within,
-        fence: call.fence(),
+        extra_writes: &charges.sums,
+        parents,
+        fence: context.fence(),
     };
-    match call.server.storage.commit_or_rehearse(commit, options.dry_run).await {
+    match context.server.storage.commit_or_rehearse(commit, options.dry_run).await {
         Ok(Committed::Done(revision)) => {
             if !options.dry_run {
-                call.server.admission.wait_for_effect(kind.group, kind.plural, revision).await;
+                context.server.admission.wait_for_effect(kind.group, kind.plural, revision).await;
             }
             object.set_resource_version(revision);
             Ok(Attempt::Done(Written { object, created: live.is_none(), raw: Raw::of(&stored, revision) }))
         }
-        Ok(Committed::Claimed) => Ok(Attempt::Overtaken(allocator::taken(kind, &object, &claim, &call.server.storage))),
-        // Whose turn comes next sees what this one has booked.
+        Ok(Committed::Claimed) => {
+            Ok(Attempt::Overtaken(allocator::taken(kind, &object, &claim, &context.server.storage)))
+        }
+        // The lock's next holder sees what this one has booked.
         Ok(Committed::Outdated) => Ok(Attempt::Overtaken(Status::modified(kind.resource(), target.name()).into())),
         Ok(Committed::Changed) if live.is_none() => Ok(Attempt::Overtaken(already_exists(target))),
         Ok(Committed::Changed) => Ok(Attempt::Stale),

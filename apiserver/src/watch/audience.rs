@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::{
-    frame::{self, Meaning},
+    frame::{self, WatchEventType},
     hub::Event,
 };
 use crate::registry::storage::read::Selection;
@@ -19,7 +19,7 @@ const PACE_MAX: Duration = Duration::from_millis(20);
 const NARROWED_PACE_MAX: Duration = Duration::from_millis(200);
 
 /// An event, and what it means to an audience.
-pub(crate) type Told = (Meaning, Arc<Event>);
+pub(crate) type Told = (WatchEventType, Arc<Event>);
 
 /// What an audience watches.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,7 +67,7 @@ impl Audience {
     /// Those of the events that concern the audience.
     pub(crate) fn concerning(&self, events: &[Arc<Event>]) -> Vec<Told> {
         let told = |event: &Arc<Event>| {
-            frame::meaning(event, &self.namespace, &self.selection).map(|meaning| (meaning, event.clone()))
+            frame::event_type(event, &self.namespace, &self.selection).map(|event_type| (event_type, event.clone()))
         };
         events.iter().filter_map(told).collect()
     }
@@ -148,8 +148,8 @@ mod tests {
         Audience::new("n", Arc::new(selection), reached)
     }
 
-    fn seen(told: Option<Vec<Told>>) -> Option<Vec<(Meaning, i64)>> {
-        Some(told?.iter().map(|(meaning, event)| (*meaning, event.revision)).collect())
+    fn seen(told: Option<Vec<Told>>) -> Option<Vec<(WatchEventType, i64)>> {
+        Some(told?.iter().map(|(event_type, event)| (*event_type, event.revision)).collect())
     }
 
     #[test]
@@ -171,7 +171,7 @@ mod tests {
         }
         let changed = |signal: &watch::Receiver<()>| signal.has_changed().unwrap();
         assert!(changed(&web_signal) && !changed(&db_signal));
-        let all = [(Meaning::Modified, 11), (Meaning::Deleted, 12), (Meaning::Added, 13)];
+        let all = [(WatchEventType::Modified, 11), (WatchEventType::Deleted, 12), (WatchEventType::Added, 13)];
         assert_eq!(seen(web.from(11)).unwrap(), all);
         assert_eq!(seen(web.from(13)).unwrap(), all[2..]);
         assert_eq!(seen(db.from(11)).unwrap(), []);
@@ -186,7 +186,7 @@ mod tests {
                 audience.tell(&[event(revision, "web", "web")], revision - 1);
             }
         }
-        assert_eq!(seen(web.from(18)).unwrap(), [(Meaning::Modified, 18), (Meaning::Modified, 19)]);
+        assert_eq!(seen(web.from(18)).unwrap(), [(WatchEventType::Modified, 18), (WatchEventType::Modified, 19)]);
         assert!(web.from(17).is_none());
         assert_eq!(seen(db.from(11)).unwrap(), [], "a watcher that slept all the time has missed nothing");
         let signal = web.signal();

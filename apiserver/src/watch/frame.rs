@@ -17,15 +17,15 @@ use crate::{
     response::encode::{self, Include, Show},
 };
 
-/// What an event means to one watcher.
+/// The `type` of a watch event, which depends on the selection of the watcher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Meaning {
+pub(crate) enum WatchEventType {
     Added,
     Modified,
     Deleted,
 }
 
-impl Meaning {
+impl WatchEventType {
     fn name(self) -> &'static str {
         match self {
             Self::Added => "ADDED",
@@ -35,7 +35,7 @@ impl Meaning {
     }
 }
 
-type Form = (Meaning, Encoding, Show);
+type Form = (WatchEventType, Encoding, Show);
 
 /// What was already made of an event.
 #[derive(Default)]
@@ -51,17 +51,17 @@ pub(crate) struct Cached {
 }
 
 /// What the event means to somebody who watches `selection` in `namespace`; `None` when nothing.
-pub(crate) fn meaning(event: &Event, namespace: &str, selection: &Selection) -> Option<Meaning> {
+pub(crate) fn event_type(event: &Event, namespace: &str, selection: &Selection) -> Option<WatchEventType> {
     let wanted = |object: &Option<Arc<StoredObject>>| {
         object.as_ref().is_some_and(|object| {
             (namespace.is_empty() || &*object.header().namespace == namespace) && selection.matches(object)
         })
     };
     match (wanted(&event.previous), wanted(&event.object)) {
-        (false, true) => Some(Meaning::Added),
-        (true, true) => (!is_hidden(event, selection)).then_some(Meaning::Modified),
+        (false, true) => Some(WatchEventType::Added),
+        (true, true) => (!is_hidden(event, selection)).then_some(WatchEventType::Modified),
         // An object that left the selection is shown as it was, at the revision at which it left.
-        (true, false) => Some(Meaning::Deleted),
+        (true, false) => Some(WatchEventType::Deleted),
         (false, false) => None,
     }
 }
@@ -77,9 +77,9 @@ fn is_hidden(event: &Event, selection: &Selection) -> bool {
 }
 
 /// The frame of an event for a watcher whose selection is narrowed. It is made once for all who do not see the object whole.
-pub(crate) fn narrowed_event(event: &Event, meaning: Meaning, narrowed: &Narrowed) -> Result<Bytes> {
+pub(crate) fn narrowed_event(event: &Event, event_type: WatchEventType, narrowed: &Narrowed) -> Result<Bytes> {
     let Some(object) = event.object.as_ref().or(event.previous.as_ref()) else { return Ok(Bytes::new()) };
-    let make = || narrowed_frame(meaning, object, event.revision, narrowed);
+    let make = || narrowed_frame(event_type, object, event.revision, narrowed);
     if object.header().name == narrowed.own {
         return make();
     }
@@ -93,7 +93,7 @@ pub(crate) fn narrowed_event(event: &Event, meaning: Meaning, narrowed: &Narrowe
 
 /// The frame of an object's visible part at a revision. It is always JSON.
 pub(crate) fn narrowed_frame(
-    meaning: Meaning,
+    event_type: WatchEventType,
     object: &StoredObject,
     revision: i64,
     narrowed: &Narrowed,
@@ -101,34 +101,34 @@ pub(crate) fn narrowed_frame(
     let mut whole = Vec::new();
     object.write_json_at(&mut whole, revision);
     let shown = (narrowed.narrow)(&whole, &narrowed.own).map_err(Status::internal)?;
-    Ok(wrap(meaning.name(), shown.as_bytes(), Encoding::JSON))
+    Ok(wrap(event_type.name(), shown.as_bytes(), Encoding::JSON))
 }
 
 /// The frame of an event, made at most once for each form.
 pub(crate) fn event(
     event: &Event,
-    meaning: Meaning,
+    event_type: WatchEventType,
     resource: &Resource,
     encoding: Encoding,
     show: Show,
 ) -> Result<Bytes> {
-    let form = (meaning, encoding, show);
+    let form = (event_type, encoding, show);
     if let Some((_, frame)) = event.cached.frames.lock().iter().find(|(known, _)| *known == form) {
         return Ok(frame.clone());
     }
-    let object = match meaning {
-        Meaning::Deleted => event.previous.as_ref(),
-        Meaning::Added | Meaning::Modified => event.object.as_ref(),
+    let object = match event_type {
+        WatchEventType::Deleted => event.previous.as_ref(),
+        WatchEventType::Added | WatchEventType::Modified => event.object.as_ref(),
     };
     let Some(object) = object else { return Ok(Bytes::new()) };
-    let made = frame(meaning, object, event.revision, resource, encoding, show)?;
+    let made = frame(event_type, object, event.revision, resource, encoding, show)?;
     event.cached.frames.lock().push((form, made.clone()));
     Ok(made)
 }
 
 /// The frame of an object at a revision.
 pub(crate) fn frame(
-    meaning: Meaning,
+    event_type: WatchEventType,
     object: &StoredObject,
     revision: i64,
     resource: &Resource,
@@ -136,13 +136,13 @@ pub(crate) fn frame(
     show: Show,
 ) -> Result<Bytes> {
     if resource.kind.served_as_stored() && encoding.target == Target::Object && encoding.media != MediaType::Protobuf {
-        let mut out = begin(meaning.name(), object.json().len());
+        let mut out = begin(event_type.name(), object.json().len());
         object.write_json_at(&mut out, revision);
         out.extend_from_slice(b"}\n");
         return Ok(out.into());
     }
     let body = encode::one(resource, object, revision, encoding, show)?;
-    Ok(wrap(meaning.name(), &body, encoding))
+    Ok(wrap(event_type.name(), &body, encoding))
 }
 
 /// A bookmark: every event up to `revision` has been told.

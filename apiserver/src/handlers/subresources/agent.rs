@@ -17,7 +17,7 @@ use hyper::body::Incoming;
 use crate::{
     config::dialer::Connection,
     error::{Error, Result},
-    rest::call::Call,
+    rest::context::RequestContext,
 };
 
 /// The port of every agent.
@@ -25,19 +25,19 @@ pub(super) const PORT: u16 = 10250;
 
 /// An agent, as the Node object describes it.
 pub(super) struct Agent<'a> {
-    call: &'a Call,
+    context: &'a RequestContext,
     node: &'a str,
     address: IpAddr,
 }
 
 impl<'a> Agent<'a> {
     /// The agent of this node.
-    pub(super) fn of(call: &'a Call, node: &'a str) -> Result<Self> {
-        let json = call.server.storage.local_json("", "nodes", "", node);
+    pub(super) fn of(context: &'a RequestContext, node: &'a str) -> Result<Self> {
+        let json = context.server.storage.local_json("", "nodes", "", node);
         let json = json.ok_or_else(|| Status::not_found(Grouped::new("", "nodes"), node))?;
         let address = kontiki_api::node_network::agent_address(&json);
         let address = address.ok_or_else(|| Status::internal(format!("node {node} has no internal address yet")))?;
-        Ok(Self { call, node, address })
+        Ok(Self { context, node, address })
     }
 
     /// The node's own address.
@@ -56,25 +56,25 @@ impl<'a> Agent<'a> {
             };
             Error::from(Status::internal(format!("{method} \"https://{}:{PORT}{uri}\": {error}", self.address)))
         };
-        let io = self.call.server.config.dialer.connect(self.node, self.address, PORT).await;
+        let io = self.context.server.config.dialer.connect(self.node, self.address, PORT).await;
         let io = io.map_err(|error| unreachable(&error))?;
-        send(self.call, io, request).await.map_err(|error| unreachable(&error))
+        send(self.context, io, request).await.map_err(|error| unreachable(&error))
     }
 }
 
 /// Speaks HTTP/1.1 on a connection that serves this request only; it may change its protocol.
 pub(super) async fn send(
-    call: &Call,
+    context: &RequestContext,
     io: impl Connection + 'static,
     request: Request<Body>,
 ) -> Result<http::Response<Incoming>, hyper::Error> {
-    let mut sender = client_base::http1::handshake_tracked(io, &call.server.tasks).await?;
+    let mut sender = client_base::http1::handshake_tracked(io, &context.server.tasks).await?;
     sender.send_request(request).await
 }
 
 /// The container that is meant: the only one, or the one that is named.
-pub(super) fn container(call: &Call, pod: &Object) -> Result<String> {
-    let asked = call.query().get("container");
+pub(super) fn container(context: &RequestContext, pod: &Object) -> Result<String> {
+    let asked = context.query().get("container");
     let spec = Pod::of(pod).spec();
     let regular: Vec<&str> = spec.containers().iter().map(Container::name).collect();
     let init: Vec<&str> = spec.init_containers().iter().map(Container::name).collect();

@@ -20,27 +20,27 @@ use crate::{
     request::options::{FieldValidation, WriteOptions, parse_revision},
     rest::{
         admit,
-        call::{Call, Live},
+        context::{Live, RequestContext},
         write::{Draft, Presence, Subject, write_as},
     },
 };
 
-pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
-    let options = WriteOptions::parse(call.query(), "CreateOptions")?;
-    let Some(subresource) = call.subresource else { return Err(Status::no_such_resource().into()) };
-    let mut binding = verbs::decode_as(call, body, &expected(subresource)?, FieldValidation::Ignore).await?;
-    verbs::check_namespace(call, &mut binding)?;
+pub(super) async fn create(context: &RequestContext, body: Body) -> Result<Response> {
+    let options = WriteOptions::parse(context.query(), "CreateOptions")?;
+    let Some(subresource) = context.subresource else { return Err(Status::no_such_resource().into()) };
+    let mut binding = verbs::decode_as(context, body, &expected(subresource)?, FieldValidation::Ignore).await?;
+    verbs::check_namespace(context, &mut binding)?;
     let node = Binding::of(&binding).target().name().to_owned();
-    pod_topology_labels::copy(&call.server.storage, &node, &mut binding);
-    admit::create(call, &mut binding).await?;
-    if binding.name() != call.name() {
+    pod_topology_labels::copy(&context.server.storage, &node, &mut binding);
+    admit::create(context, &mut binding).await?;
+    if binding.name() != context.name() {
         return Err(Status::bad_request("name in URL does not match name in Binding object").into());
     }
 
     // Its labels and annotations become the pod's, which is not validated again.
-    let errors = call.resource.kind.validate_metadata(&binding);
+    let errors = context.resource.kind.validate_metadata(&binding);
     if !errors.is_empty() {
-        return Err(Status::invalid(Grouped::new("", "Binding"), call.name(), &errors).into());
+        return Err(Status::invalid(Grouped::new("", "Binding"), context.name(), &errors).into());
     }
 
     let revision = parse_revision(binding.resource_version())?;
@@ -49,31 +49,31 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
         return Err(Status::bad_request("a binding must have a target of kind Node with a valid name").into());
     }
     let draft = |live: Option<&Live>| {
-        let live = live.ok_or_else(|| call.not_found())?;
-        let refuse = |why: &str| Status::conflict(call.resource.kind.resource(), call.name(), why);
+        let live = live.ok_or_else(|| context.not_found())?;
+        let refuse = |why: &str| Status::conflict(context.resource.kind.resource(), context.name(), why);
         if !binding.uid().is_empty() && binding.uid() != live.object.uid() {
             return Err(refuse("the pod in the binding is not the pod of this name").into());
         }
         if live.object.is_deleting() {
-            let why = format!("pod {} is being deleted, cannot be assigned to a host", call.name());
+            let why = format!("pod {} is being deleted, cannot be assigned to a host", context.name());
             return Err(refuse(&why).into());
         }
         let spec = Pod::of(&live.object).spec();
         let bound = spec.node_name();
-        if !bound.is_empty() && !call.env().has(InjectedBug::BindAgain) {
-            let why = format!("pod {} is already assigned to node {bound:?}", call.name());
+        if !bound.is_empty() && !context.env().has(InjectedBug::BindAgain) {
+            let why = format!("pod {} is already assigned to node {bound:?}", context.name());
             return Err(refuse(&why).into());
         }
         if !spec.scheduling_gates().is_empty() {
-            let why = format!("pod {} has non-empty .spec.schedulingGates", call.name());
+            let why = format!("pod {} has non-empty .spec.schedulingGates", context.name());
             return Err(refuse(&why).into());
         }
         let mut pod = live.object.clone();
-        bind(&mut pod, &binding, call.env().now());
+        bind(&mut pod, &binding, context.env().now());
         // As in Kubernetes, a binding changes no field's owner.
         Ok(Draft { object: pod, owned: true, revision })
     };
-    write_as(call.target(), Presence::Present, &options, &draft, Subject::Admitted).await?;
+    write_as(context.target(), Presence::Present, &options, &draft, Subject::Admitted).await?;
     Ok(status_response(&Status::created()))
 }
 

@@ -21,38 +21,38 @@ use crate::{
         body::Expected,
         options::{DeleteOptions, FieldValidation, WriteOptions},
     },
-    rest::{admit, call::Call},
+    rest::{admit, context::RequestContext},
 };
 
 mod budget;
 
-pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
-    let write = WriteOptions::parse(call.query(), "CreateOptions")?;
-    let Some(subresource) = call.subresource else { return Err(Status::no_such_resource().into()) };
+pub(super) async fn create(context: &RequestContext, body: Body) -> Result<Response> {
+    let write = WriteOptions::parse(context.query(), "CreateOptions")?;
+    let Some(subresource) = context.subresource else { return Err(Status::no_such_resource().into()) };
     // kubectl up to 1.21 drains nodes with it.
     let expected = Expected { older: "v1beta1", ..expected(subresource)? };
-    let mut eviction = verbs::decode_as(call, body, &expected, FieldValidation::Ignore).await?;
-    verbs::check_namespace(call, &mut eviction)?;
-    admit::create(call, &mut eviction).await?;
-    if eviction.name() != call.name() {
+    let mut eviction = verbs::decode_as(context, body, &expected, FieldValidation::Ignore).await?;
+    verbs::check_namespace(context, &mut eviction)?;
+    admit::create(context, &mut eviction).await?;
+    if eviction.name() != context.name() {
         return Err(Status::bad_request("name in URL does not match name in Eviction object").into());
     }
     let mut options = match Eviction::of(&eviction).delete_options().present() {
-        Some(options) => DeleteOptions::parse(call.query(), Some(&options.to_json()))?,
+        Some(options) => DeleteOptions::parse(context.query(), Some(&options.to_json()))?,
         None => DeleteOptions::default(),
     };
     options.dry_run |= write.dry_run;
-    let now = call.env().now();
+    let now = context.env().now();
     options.note = Some((note, now));
-    let pod = call.target().latest().await?.object;
+    let pod = context.target().latest().await?.object;
     if budget::protects(&pod) {
         // A refusal must not use up the budget.
-        admission::delete(&call.target().change(Operation::Delete, Some(&pod))).await?;
-        budget::spend(call, &pod, options.dry_run).await?;
+        admission::delete(&context.target().change(Operation::Delete, Some(&pod))).await?;
+        budget::spend(context, &pod, options.dry_run).await?;
         // What was spent was spent for this pod, not for the next one of its name.
         options.preconditions.uid.get_or_insert_with(|| pod.uid().to_owned());
     }
-    delete::one(call.target(), &options).await?;
+    delete::one(context.target(), &options).await?;
     Ok(status_response(&Status::created()))
 }
 

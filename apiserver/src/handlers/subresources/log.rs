@@ -21,7 +21,7 @@ use crate::{
     error::{Error, Result},
     handlers::websocket::{self, Kind},
     request::upgrade,
-    rest::call::Call,
+    rest::context::RequestContext,
 };
 
 /// The WebSocket protocols of a log: its bytes in binary messages, or in text messages that are each in base64.
@@ -31,31 +31,31 @@ const BASE64: &str = "base64.binary.k8s.io";
 const AGENT_OPTIONS: [&str; 8] =
     ["follow", "previous", "sinceSeconds", "sinceTime", "tailLines", "limitBytes", "timestamps", "stream"];
 
-pub(super) async fn get(call: &Call) -> Result<Response> {
-    check(call)?;
-    let pod = call.target().latest().await?.object;
-    let container = agent::container(call, &pod)?;
+pub(super) async fn get(context: &RequestContext) -> Result<Response> {
+    check(context)?;
+    let pod = context.target().latest().await?.object;
+    let container = agent::container(context, &pod)?;
     let node = Pod::of(&pod).spec().node_name().to_owned();
     if node.is_empty() {
-        return respond(call, Body::empty());
+        return respond(context, Body::empty());
     }
-    let given = AGENT_OPTIONS.into_iter().filter_map(|key| Some((key, call.query().get(key)?)));
+    let given = AGENT_OPTIONS.into_iter().filter_map(|key| Some((key, context.query().get(key)?)));
     let query: Vec<String> = given.map(|(key, value)| format!("{key}={}", percent::encode(value))).collect();
-    let (namespace, name) = (call.namespace(), pod.name());
+    let (namespace, name) = (context.namespace(), pod.name());
     let uri = format!("/containerLogs/{namespace}/{name}/{container}?{}", query.join("&"));
-    let agent = Agent::of(call, &node)?;
+    let agent = Agent::of(context, &node)?;
     let request = Request::get(&uri).header(header::HOST, &node).body(Body::empty());
     let answer = agent.ask(request.map_err(|error| Status::bad_request(error.to_string()))?).await?;
     if answer.status() == StatusCode::OK {
-        return respond(call, Body::new(answer.into_body()));
+        return respond(context, Body::new(answer.into_body()));
     }
     Err(refusal(answer).await)
 }
 
 /// Refuses options that leave nothing to show, or contradict each other. What is no number is the agent's to refuse.
-fn check(call: &Call) -> Result<()> {
+fn check(context: &RequestContext) -> Result<()> {
     let mut errors = Errors::default();
-    let said = |key| call.query().get(key).filter(|value| !value.is_empty());
+    let said = |key| context.query().get(key).filter(|value| !value.is_empty());
     for (field, least, why) in [
         ("tailLines", 0, "must be greater than or equal to 0"),
         ("limitBytes", 1, "must be greater than 0"),
@@ -71,7 +71,7 @@ fn check(call: &Call) -> Result<()> {
     if errors.is_empty() {
         return Ok(());
     }
-    Err(Status::invalid(Grouped::new("", "PodLogOptions"), call.name(), &errors).into())
+    Err(Status::invalid(Grouped::new("", "PodLogOptions"), context.name(), &errors).into())
 }
 
 /// An agent's refusal, in the agent's words.
@@ -87,8 +87,8 @@ async fn refusal(answer: http::Response<Incoming>) -> Error {
 }
 
 /// The log as a response body, or over a WebSocket if the client asks for one.
-fn respond(call: &Call, log: Body) -> Result<Response> {
-    let headers = call.headers();
+fn respond(context: &RequestContext, log: Body) -> Result<Response> {
+    let headers = context.headers();
     if !upgrade::is_websocket(headers) {
         return Ok(plain(log));
     }
@@ -100,8 +100,8 @@ fn respond(call: &Call, log: Body) -> Result<Response> {
     // As in Kubernetes, an empty message comes first and tells the client that the stream is open.
     let pieces = stream::iter([Bytes::new()]).chain(pieces);
     let mut response = match protocol {
-        Some(BASE64) => websocket::answer(call, Kind::Text, pieces.map(|piece| STANDARD.encode(piece).into()))?,
-        _ => websocket::answer(call, Kind::Binary, pieces)?,
+        Some(BASE64) => websocket::answer(context, Kind::Text, pieces.map(|piece| STANDARD.encode(piece).into()))?,
+        _ => websocket::answer(context, Kind::Binary, pieces)?,
     };
     if let Some(protocol) = protocol {
         response.headers_mut().insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(protocol));

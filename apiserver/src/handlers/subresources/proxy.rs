@@ -19,7 +19,7 @@ use crate::{
     config::dialer::Connection,
     error::{Error, Result},
     request::upgrade,
-    rest::call::Call,
+    rest::context::RequestContext,
 };
 
 mod links;
@@ -33,23 +33,23 @@ const TCP: &str = "kontiki-tcp";
 const TLS: &str = "kontiki-tls";
 const CONNECT: std::time::Duration = std::time::Duration::from_secs(10);
 
-pub(super) async fn serve(call: &Call, body: Body) -> Result<Response> {
-    let path = call.proxy_path();
+pub(super) async fn serve(context: &RequestContext, body: Body) -> Result<Response> {
+    let path = context.proxy_path();
     // A client that follows a redirect repeats neither its method nor its body.
-    let may_redirect = [Method::GET, Method::HEAD].contains(call.method());
-    if path.is_empty() && may_redirect && !upgrade::is_upgrade(call.headers()) {
-        return redirect(call.uri_to_forward());
+    let may_redirect = [Method::GET, Method::HEAD].contains(context.method());
+    if path.is_empty() && may_redirect && !upgrade::is_upgrade(context.headers()) {
+        return redirect(context.uri_to_forward());
     }
     let path = if path.is_empty() { "/" } else { path };
-    match call.resource.kind.plural {
-        "nodes" => node(call, path, body).await,
+    match context.resource.kind.plural {
+        "nodes" => node(context, path, body).await,
         "services" => {
-            let target = target::service(call, call.env().random()).await?;
-            to(call, &target, path, body).await
+            let target = target::service(context, context.env().random()).await?;
+            to(context, &target, path, body).await
         }
         _ => {
-            let target = target::pod(call).await?;
-            to(call, &target, path, body).await
+            let target = target::pod(context).await?;
+            to(context, &target, path, body).await
         }
     }
 }
@@ -65,62 +65,62 @@ fn redirect(uri: &Uri) -> Result<Response> {
     Ok(response)
 }
 
-async fn node(call: &Call, path: &str, body: Body) -> Result<Response> {
-    let name = target::Name::parse(call.name())?;
-    let agent = Agent::of(call, name.object)?;
+async fn node(context: &RequestContext, path: &str, body: Body) -> Result<Response> {
+    let name = target::Name::parse(context.name())?;
+    let agent = Agent::of(context, name.object)?;
     let port = name.number()?;
     match port {
         None | Some(agent::PORT) => {
-            let request = request(call, path, name.object, body)?;
+            let request = request(context, path, name.object, body)?;
             let answer = agent.ask(request).await?;
             relay::refuse_redirect(&answer)?;
-            relay::answer(call, answer)
+            relay::answer(context, answer)
         }
         Some(port) => {
             name.check_direct()?;
-            if call.server.config.dialer.is_behind_nat(name.object) {
+            if context.server.config.dialer.is_behind_nat(name.object) {
                 let why = format!("node {} is behind NAT, where only its agent's port can be reached", name.object);
                 return Err(Status::unavailable(format!("{why}: use the proxy of a pod with hostNetwork")).into());
             }
             let target = Target::Direct { address: agent.address(), port };
-            to(call, &target, path, body).await
+            to(context, &target, path, body).await
         }
     }
 }
 
-async fn to(call: &Call, target: &Target, path: &str, body: Body) -> Result<Response> {
+async fn to(context: &RequestContext, target: &Target, path: &str, body: Body) -> Result<Response> {
     let authority = target.authority();
     let unreachable = |error: &dyn std::fmt::Display| {
         Error::from(Status::unavailable(format!("error trying to reach service: dial tcp {authority}: {error}")))
     };
-    let request = request(call, path, &authority, body)?;
+    let request = request(context, path, &authority, body)?;
     let answer = match target {
         Target::Direct { address, port } => {
             target::check_address(*address)?;
             let io = direct(*address, *port).await.map_err(|error| unreachable(&error))?;
-            agent::send(call, io, request).await
+            agent::send(context, io, request).await
         }
         Target::Pod { node, namespace, name, port, tls } => {
             let uri = format!("/podConnect/{namespace}/{name}/{port}");
             let connect = Request::get(uri).header(header::HOST, node).header(header::CONNECTION, "Upgrade");
             let connect = connect.header(header::UPGRADE, if *tls { TLS } else { TCP }).body(Body::empty());
             let connect = connect.map_err(|error| Status::internal(error.to_string()))?;
-            let answer = Agent::of(call, node)?.ask(connect).await?;
+            let answer = Agent::of(context, node)?.ask(connect).await?;
             if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
                 return Err(unreachable(&relay::text(answer).await));
             }
             let io = hyper::upgrade::on(answer).await.map_err(|error| unreachable(&error))?;
-            agent::send(call, TokioIo::new(io), request).await
+            agent::send(context, TokioIo::new(io), request).await
         }
     };
-    let response = relay::answer(call, answer.map_err(|error| unreachable(&error))?)?;
-    Ok(Links { prefix: prefix(call), authority }.rewrite(response))
+    let response = relay::answer(context, answer.map_err(|error| unreachable(&error))?)?;
+    Ok(Links { prefix: prefix(context), authority }.rewrite(response))
 }
 
 /// The path up to and including `proxy`.
-fn prefix(call: &Call) -> String {
-    let (resource, name) = (call.info().resource(), call.name());
-    match call.namespace() {
+fn prefix(context: &RequestContext) -> String {
+    let (resource, name) = (context.info().resource(), context.name());
+    match context.namespace() {
         "" => format!("/api/v1/{resource}/{name}/proxy"),
         namespace => format!("/api/v1/namespaces/{namespace}/{resource}/{name}/proxy"),
     }
@@ -131,15 +131,15 @@ async fn direct(address: IpAddr, port: u16) -> std::io::Result<impl Connection +
 }
 
 /// The client's request as the other side gets it: without what concerns this server alone.
-fn request(call: &Call, path: &str, host: &str, body: Body) -> Result<Request<Body>> {
+fn request(context: &RequestContext, path: &str, host: &str, body: Body) -> Result<Request<Body>> {
     let bad = |error: &dyn std::fmt::Display| Status::bad_request(error.to_string());
-    let query = call.uri_to_forward().query().map(|query| format!("?{query}")).unwrap_or_default();
+    let query = context.uri_to_forward().query().map(|query| format!("?{query}")).unwrap_or_default();
     let uri: PathAndQuery = format!("{path}{query}").parse().map_err(|error| bad(&error))?;
     let mut request = Request::new(body);
-    *request.method_mut() = call.method().clone();
+    *request.method_mut() = context.method().clone();
     *request.uri_mut() = Uri::from(uri);
-    let upgrade = upgrade::is_upgrade(call.headers());
-    for (name, value) in call.headers() {
+    let upgrade = upgrade::is_upgrade(context.headers());
+    for (name, value) in context.headers() {
         let for_us = [header::AUTHORIZATION, header::HOST].contains(name)
             || relay::HOP_BY_HOP.contains(&name.as_str())
             || name.as_str().starts_with(impersonation::HEADER_PREFIX);
@@ -149,7 +149,7 @@ fn request(call: &Call, path: &str, host: &str, body: Body) -> Result<Request<Bo
         }
     }
     // Links in a compressed page could not be rewritten.
-    if call
+    if context
         .headers()
         .get(header::ACCEPT)
         .and_then(|value| value.to_str().ok())
@@ -158,7 +158,7 @@ fn request(call: &Call, path: &str, host: &str, body: Body) -> Result<Request<Bo
         request.headers_mut().remove(header::ACCEPT_ENCODING);
     }
     let forwarded =
-        HeaderValue::from_bytes(format!("{}{path}", prefix(call)).as_bytes()).map_err(|error| bad(&error))?;
+        HeaderValue::from_bytes(format!("{}{path}", prefix(context)).as_bytes()).map_err(|error| bad(&error))?;
     request.headers_mut().insert("x-forwarded-uri", forwarded);
     request.headers_mut().insert(header::HOST, HeaderValue::from_str(host).map_err(|error| bad(&error))?);
     Ok(request)

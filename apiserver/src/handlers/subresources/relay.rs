@@ -18,7 +18,8 @@ use tokio::{
 };
 
 use crate::{
-    access::authorization::authorized::Authorized, error::Result, request::upgrade, rest::call::Call, server::Server,
+    access::authorization::authorized::Authorized, error::Result, request::upgrade, rest::context::RequestContext,
+    server::Server,
 };
 
 /// Headers that concern one connection only.
@@ -31,8 +32,8 @@ const BUFFER: usize = 32 * 1024;
 const MESSAGE: usize = 64 * 1024;
 
 /// Passes the answer on. If the other side has changed the protocol, both connections become one.
-pub(super) fn answer(call: &Call, answer: http::Response<Incoming>) -> Result<Response> {
-    answer_to(&call.server, call, answer)
+pub(super) fn answer(context: &RequestContext, answer: http::Response<Incoming>) -> Result<Response> {
+    answer_to(&context.server, context, answer)
 }
 
 /// The same for a request that is not for one of this server's resources.

@@ -20,86 +20,91 @@ use crate::{
     },
     response::{encode, headers::respond},
     rest::{
-        call::{Call, Live},
+        context::{Live, RequestContext},
         field_manager,
         write::{Draft, Drafter, Presence, Projection, Subject, write_as},
     },
 };
 
-pub(super) async fn serve(call: &Call, body: Body) -> Result<Response> {
-    let (Some(subresource), Some(fields)) = (call.subresource, &call.resource.kind.scale) else {
+pub(super) async fn serve(context: &RequestContext, body: Body) -> Result<Response> {
+    let (Some(subresource), Some(fields)) = (context.subresource, &context.resource.kind.scale) else {
         return Err(Status::no_such_resource().into());
     };
     let expected = expected(subresource)?;
-    match call.verb() {
+    match context.verb() {
         "get" => {
-            parse_revision(call.query().text("resourceVersion"))?;
-            let live = call.target().latest().await?;
-            Ok(answer(call, &scale(&live.object, live.revision, &expected, fields)))
+            parse_revision(context.query().text("resourceVersion"))?;
+            let live = context.target().latest().await?;
+            Ok(answer(context, &scale(&live.object, live.revision, &expected, fields)))
         }
         "update" => {
-            let options = WriteOptions::parse(call.query(), "UpdateOptions")?;
-            let wanted = verbs::decode_as(call, body, &expected, options.field_validation).await?;
-            save(call, &options, &expected, fields, &|_| Ok(wanted.clone())).await
+            let options = WriteOptions::parse(context.query(), "UpdateOptions")?;
+            let wanted = verbs::decode_as(context, body, &expected, options.field_validation).await?;
+            save(context, &options, &expected, fields, &|_| Ok(wanted.clone())).await
         }
-        _ if call.info().applies() => server_side_apply(call, body, &expected, fields).await,
+        _ if context.info().applies() => server_side_apply(context, body, &expected, fields).await,
         _ => {
-            let options = WriteOptions::parse(call.query(), "PatchOptions")?;
-            let apply = patch::form(call)?;
+            let options = WriteOptions::parse(context.query(), "PatchOptions")?;
+            let apply = patch::form(context)?;
             let bytes = body::read(body).await?;
             let patched = |scale: &Object| {
                 let decoded = apply(scale, &bytes).map_err(|error| Status::bad_request(error.to_string()))?;
                 Ok(decoded.object)
             };
-            save(call, &options, &expected, fields, &patched).await
+            save(context, &options, &expected, fields, &patched).await
         }
     }
 }
 
 async fn save(
-    call: &Call,
+    context: &RequestContext,
     options: &WriteOptions,
     expected: &Expected<'_>,
     fields: &ScaleFields,
     wanted: &(dyn Fn(&Object) -> Result<Object> + Sync),
 ) -> Result<Response> {
     let draft = |live: Option<&Live>| {
-        let live = live.ok_or_else(|| call.not_found())?;
+        let live = live.ok_or_else(|| context.not_found())?;
         let mut wanted = wanted(&scale(&live.object, live.revision, expected, fields))?;
-        verbs::check_namespace(call, &mut wanted)?;
-        verbs::check_name(call, &wanted)?;
-        check_metadata(call, &wanted, expected, live)?;
+        verbs::check_namespace(context, &mut wanted)?;
+        verbs::check_name(context, &wanted)?;
+        check_metadata(context, &wanted, expected, live)?;
         let mut object = live.object.clone();
         set_replicas(&mut object, fields, replicas(&wanted, expected)?.unwrap_or_default());
         let revision = parse_revision(wanted.resource_version())?.filter(|revision| *revision > 0);
         Ok(Draft { object, owned: false, revision })
     };
-    write_scaled(call, options, expected, fields, &draft).await
+    write_scaled(context, options, expected, fields, &draft).await
 }
 
 /// Applies the count as a configuration of the object itself, so that whoever applies either owns the same field.
-async fn server_side_apply(call: &Call, body: Body, expected: &Expected<'_>, fields: &ScaleFields) -> Result<Response> {
-    let options = WriteOptions::parse(call.query(), "PatchOptions")?;
-    let (mut wanted, _) = patch::configuration(call, body, expected, &options).await?;
-    Scale::edit(&mut wanted).metadata().name().set(call.name());
+async fn server_side_apply(
+    context: &RequestContext,
+    body: Body,
+    expected: &Expected<'_>,
+    fields: &ScaleFields,
+) -> Result<Response> {
+    let options = WriteOptions::parse(context.query(), "PatchOptions")?;
+    let (mut wanted, _) = patch::configuration(context, body, expected, &options).await?;
+    Scale::edit(&mut wanted).metadata().name().set(context.name());
     let revision = parse_revision(wanted.resource_version())?.filter(|revision| *revision > 0);
-    let kind = call.resource.kind;
+    let kind = context.resource.kind;
     let mut applied = Object::new(&kind.api_version(), kind.kind, kind.ty);
     if let Some(replicas) = replicas(&wanted, expected)? {
         set_replicas(&mut applied, fields, replicas);
     }
     let draft = |live: Option<&Live>| {
-        check_metadata(call, &wanted, expected, live.ok_or_else(|| call.not_found())?)?;
-        let object = field_manager::apply(call, live, &applied, &options)?;
+        check_metadata(context, &wanted, expected, live.ok_or_else(|| context.not_found())?)?;
+        let object = field_manager::apply(context, live, &applied, &options)?;
         Ok(Draft { object, owned: true, revision })
     };
-    write_scaled(call, &options, expected, fields, &draft).await
+    write_scaled(context, &options, expected, fields, &draft).await
 }
 
 /// None of a Scale's metadata is stored, but its UID is a precondition.
-fn check_metadata(call: &Call, wanted: &Object, expected: &Expected<'_>, live: &Live) -> Result<()> {
-    verbs::update::check_identity(call, wanted, Some(live))?;
-    let errors = call.resource.kind.validate_metadata(wanted);
+fn check_metadata(context: &RequestContext, wanted: &Object, expected: &Expected<'_>, live: &Live) -> Result<()> {
+    verbs::update::check_identity(context, wanted, Some(live))?;
+    let errors = context.resource.kind.validate_metadata(wanted);
     if errors.is_empty() {
         return Ok(());
     }
@@ -107,16 +112,16 @@ fn check_metadata(call: &Call, wanted: &Object, expected: &Expected<'_>, live: &
 }
 
 async fn write_scaled(
-    call: &Call,
+    context: &RequestContext,
     options: &WriteOptions,
     expected: &Expected<'_>,
     fields: &ScaleFields,
     draft: Drafter<'_>,
 ) -> Result<Response> {
     let subject = Subject::Projected(&ScaleOf { expected, fields });
-    let written = write_as(call.target(), Presence::Present, options, draft, subject).await?;
+    let written = write_as(context.target(), Presence::Present, options, draft, subject).await?;
     let revision = written.object.resource_version().parse().unwrap_or_default();
-    Ok(answer(call, &scale(&written.object, revision, expected, fields)))
+    Ok(answer(context, &scale(&written.object, revision, expected, fields)))
 }
 
 /// Policies and webhooks see the Scale, not the scaled object.
@@ -221,6 +226,6 @@ fn set_replicas(object: &mut Object, fields: &ScaleFields, replicas: i64) {
     }
 }
 
-fn answer(call: &Call, scale: &Object) -> Response {
-    respond(StatusCode::OK, call.encoding, encode::body(scale, call.encoding).into())
+fn answer(context: &RequestContext, scale: &Object) -> Response {
+    respond(StatusCode::OK, context.encoding, encode::body(scale, context.encoding).into())
 }

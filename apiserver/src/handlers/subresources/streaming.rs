@@ -16,7 +16,7 @@ use super::{
     agent::{self, Agent},
     relay,
 };
-use crate::{error::Result, request::upgrade, rest::call::Call};
+use crate::{error::Result, request::upgrade, rest::context::RequestContext};
 
 /// Names of the API's parameters and of the agent's.
 const STREAMS: [(&str, &str); 4] = [("stdin", "input"), ("stdout", "output"), ("stderr", "error"), ("tty", "tty")];
@@ -31,46 +31,47 @@ const FORWARDED: [&str; 6] = [
 ];
 
 /// Runs a program in a container, or attaches to its own.
-pub(super) async fn command(call: &Call, what: &str) -> Result<Response> {
-    let pod = begin(call).await?;
-    let container = agent::container(call, &pod)?;
-    let words = call.query().all("command").map(|word| format!("command={}", percent::encode(word)));
-    let streams = STREAMS.iter().filter(|(own, _)| call.query().is_true(own)).map(|(_, name)| format!("{name}=1"));
+pub(super) async fn command(context: &RequestContext, what: &str) -> Result<Response> {
+    let pod = begin(context).await?;
+    let container = agent::container(context, &pod)?;
+    let words = context.query().all("command").map(|word| format!("command={}", percent::encode(word)));
+    let streams = STREAMS.iter().filter(|(own, _)| context.query().is_true(own)).map(|(_, name)| format!("{name}=1"));
     let query: Vec<String> = words.chain(streams).collect();
-    let (namespace, name) = (call.namespace(), pod.name());
-    connect(call, &pod, &format!("/{what}/{namespace}/{name}/{container}?{}", query.join("&"))).await
+    let (namespace, name) = (context.namespace(), pod.name());
+    connect(context, &pod, &format!("/{what}/{namespace}/{name}/{container}?{}", query.join("&"))).await
 }
 
 /// Opens connections to ports of a pod.
-pub(super) async fn port_forward(call: &Call) -> Result<Response> {
-    let pod = begin(call).await?;
-    let ports: Vec<String> = call.query().all("ports").map(|port| format!("port={}", percent::encode(port))).collect();
-    let (namespace, name) = (call.namespace(), pod.name());
-    connect(call, &pod, &format!("/portForward/{namespace}/{name}?{}", ports.join("&"))).await
+pub(super) async fn port_forward(context: &RequestContext) -> Result<Response> {
+    let pod = begin(context).await?;
+    let ports: Vec<String> =
+        context.query().all("ports").map(|port| format!("port={}", percent::encode(port))).collect();
+    let (namespace, name) = (context.namespace(), pod.name());
+    connect(context, &pod, &format!("/portForward/{namespace}/{name}?{}", ports.join("&"))).await
 }
 
 /// Whoever may only look must not act, though a WebSocket begins with a GET.
-async fn begin(call: &Call) -> Result<Object> {
-    if call.verb() == "get" {
-        call.authorize_also("create").await?;
+async fn begin(context: &RequestContext) -> Result<Object> {
+    if context.verb() == "get" {
+        context.authorize_also("create").await?;
     }
-    Ok(call.target().latest().await?.object)
+    Ok(context.target().latest().await?.object)
 }
 
-async fn connect(call: &Call, pod: &Object, uri: &str) -> Result<Response> {
+async fn connect(context: &RequestContext, pod: &Object, uri: &str) -> Result<Response> {
     let node = Pod::of(pod).spec().node_name();
     if node.is_empty() {
         return Err(Status::bad_request(format!("pod {} does not have a host assigned", pod.name())).into());
     }
-    let headers = call.headers();
+    let headers = context.headers();
     if !upgrade::is_upgrade(headers) {
         return Err(Status::bad_request("Upgrade request required").into());
     }
-    let request = Request::builder().method(call.method()).uri(uri).header(header::HOST, node);
+    let request = Request::builder().method(context.method()).uri(uri).header(header::HOST, node);
     let mut request = request.body(Body::empty()).map_err(|error| Status::bad_request(error.to_string()))?;
     *request.headers_mut() = forwarded(headers, request.headers());
-    let answer = Agent::of(call, node)?.ask(request).await?;
-    relay::answer(call, answer)
+    let answer = Agent::of(context, node)?.ask(request).await?;
+    relay::answer(context, answer)
 }
 
 fn forwarded(from: &HeaderMap, own: &HeaderMap) -> HeaderMap {

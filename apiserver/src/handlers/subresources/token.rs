@@ -27,7 +27,7 @@ use crate::{
         user::SERVICE_ACCOUNT_PREFIX,
     },
     response::{encode, headers::respond},
-    rest::{admit, call::Call},
+    rest::{admit, context::RequestContext},
 };
 
 const SHORTEST: i64 = 600;
@@ -35,27 +35,27 @@ const LONGEST: i64 = 1 << 32;
 const USUAL: i64 = 3600;
 const EXTENDED: i64 = 365 * 24 * 3600;
 
-pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
-    let options = WriteOptions::parse(call.query(), "CreateOptions")?;
-    let Some(subresource) = call.subresource else { return Err(Status::no_such_resource().into()) };
-    let mut request = verbs::decode_as(call, body, &expected(subresource)?, FieldValidation::Ignore).await?;
-    verbs::check_namespace(call, &mut request)?;
-    admit::create(call, &mut request).await?;
-    check_own("name", request.name(), call.name())?;
-    check_own("namespace", request.namespace(), call.namespace())?;
-    let account = call.target().latest().await?.object;
+pub(super) async fn create(context: &RequestContext, body: Body) -> Result<Response> {
+    let options = WriteOptions::parse(context.query(), "CreateOptions")?;
+    let Some(subresource) = context.subresource else { return Err(Status::no_such_resource().into()) };
+    let mut request = verbs::decode_as(context, body, &expected(subresource)?, FieldValidation::Ignore).await?;
+    verbs::check_namespace(context, &mut request)?;
+    admit::create(context, &mut request).await?;
+    check_own("name", request.name(), context.name())?;
+    check_own("namespace", request.namespace(), context.namespace())?;
+    let account = context.target().latest().await?.object;
     check_uid(&request, &account)?;
-    credentials::admit_token(&call.target().change(Operation::Create, None), &request)?;
+    credentials::admit_token(&context.target().change(Operation::Create, None), &request)?;
     let spec = TokenRequest::of(&request).spec();
     let seconds = spec.expiration_seconds().unwrap_or(USUAL);
     check(&request, seconds)?;
-    let keys = &call.server.keys;
+    let keys = &context.server.keys;
     let mut audiences = spec.audiences().to_strings();
     if audiences.is_empty() {
         audiences.push(keys.issuer().to_owned());
     }
-    let (pod, secret, node) = bound(call, spec.bound_object_ref(), account.name()).await?;
-    let now = call.env().now();
+    let (pod, secret, node) = bound(context, spec.bound_object_ref(), account.name()).await?;
+    let now = context.env().now();
     let expires = now.checked_add(SignedDuration::from_secs(seconds)).unwrap_or(Timestamp::MAX);
     // As in Kubernetes, a pod's default token outlasts the expiry in the response, since some programs read it only once.
     let is_extended = pod.is_some() && seconds == TOKEN_SECONDS && audiences.iter().all(|it| it == keys.issuer());
@@ -64,7 +64,7 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
         exp: if is_extended { now.as_second() + EXTENDED } else { expires.as_second() },
         iat: now.as_second(),
         iss: keys.issuer().to_owned(),
-        jti: random::uuid(call.env()),
+        jti: random::uuid(context.env()),
         kubernetes: Private {
             namespace: account.namespace().to_owned(),
             node,
@@ -86,7 +86,7 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
         response.status().token().set(token);
     }
     response.status().expiration_timestamp().set(api::time::format(expires));
-    Ok(respond(StatusCode::CREATED, call.encoding, encode::body(&request, call.encoding).into()))
+    Ok(respond(StatusCode::CREATED, context.encoding, encode::body(&request, context.encoding).into()))
 }
 
 fn check(request: &Object, seconds: i64) -> Result<()> {
@@ -136,11 +136,11 @@ fn check_uid(request: &Object, account: &Object) -> Result<()> {
 type Bound = (Option<Reference>, Option<Reference>, Option<Reference>);
 
 /// What the token is bound to: a pod (with the node it runs on), a secret or a node, if the request says so.
-async fn bound(call: &Call, target: BoundObjectReference<'_>, account: &str) -> Result<Bound> {
+async fn bound(context: &RequestContext, target: BoundObjectReference<'_>, account: &str) -> Result<Bound> {
     let Some(target) = target.present() else { return Ok((None, None, None)) };
     let kind = target.kind();
     let name = target.name();
-    let storage = &call.server.storage;
+    let storage = &context.server.storage;
     let (group, version) = api::schema::split_api_version(target.api_version());
     let plural = match (group, kind) {
         ("", "Pod") => "pods",
@@ -151,7 +151,7 @@ async fn bound(call: &Call, target: BoundObjectReference<'_>, account: &str) -> 
             return Err(Status::bad_request(message).into());
         }
     };
-    let namespace = if kind == "Node" { "" } else { call.namespace() };
+    let namespace = if kind == "Node" { "" } else { context.namespace() };
     let read = || storage.local("", plural, namespace, name);
     let mut object = read();
     if object.is_none() {

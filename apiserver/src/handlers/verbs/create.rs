@@ -13,7 +13,7 @@ use crate::{
     registry::random,
     request::options::WriteOptions,
     rest::{
-        call::{Call, Live},
+        context::{Live, RequestContext},
         write::{Draft, Presence, Subject, write_as},
     },
 };
@@ -21,20 +21,20 @@ use crate::{
 /// How many generated names are tried.
 const NAMES: usize = 8;
 
-pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
-    let options = WriteOptions::parse(call.query(), "CreateOptions")?;
-    let mut object = decode(call, body, &options).await?;
-    check_namespace(call, &mut object)?;
-    call.resource.kind.default(&mut object);
+pub(super) async fn create(context: &RequestContext, body: Body) -> Result<Response> {
+    let options = WriteOptions::parse(context.query(), "CreateOptions")?;
+    let mut object = decode(context, body, &options).await?;
+    check_namespace(context, &mut object)?;
+    context.resource.kind.default(&mut object);
     let mut name = object.name().to_owned();
     let base = view::metadata(&object).generate_name();
-    if name.is_empty() && base.is_empty() && call.resource.kind.names_nameless {
-        name = random::uuid(call.env());
+    if name.is_empty() && base.is_empty() && context.resource.kind.names_nameless {
+        name = random::uuid(context.env());
     }
     let generated = name.is_empty() && !base.is_empty();
     let mut tries = 0;
     loop {
-        let name = if generated { random::name(call.env(), base) } else { name.clone() };
+        let name = if generated { random::name(context.env(), base) } else { name.clone() };
         let draft = |_: Option<&Live>| {
             let mut object = object.clone();
             if generated {
@@ -44,13 +44,13 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
         };
         tries += 1;
         let subject = if generated { Subject::Unnamed } else { Subject::Object };
-        match write_as(call.new_object(&name)?, Presence::Absent, &options, &draft, subject).await {
+        match write_as(context.new_object(&name)?, Presence::Absent, &options, &draft, subject).await {
             Err(error) if generated && error.0.reason == Some(Reason::AlreadyExists) => {
                 if tries == NAMES {
-                    return Err(Status::no_unique_name(call.resource.kind.resource(), &name).into());
+                    return Err(Status::no_unique_name(context.resource.kind.resource(), &name).into());
                 }
             }
-            written => return Ok(call.answer_written(StatusCode::CREATED, written?)),
+            written => return Ok(context.answer_written(StatusCode::CREATED, written?)),
         }
     }
 }

@@ -25,7 +25,7 @@ use crate::{
         options::{DeleteOptions, Preconditions, Propagation},
     },
     rest::{
-        call::{Call, Live},
+        context::{Live, RequestContext},
         prepare,
         target::Target,
         write::Attempt,
@@ -40,25 +40,25 @@ pub(crate) enum Deleted {
     Pending(Object),
 }
 
-pub(super) async fn delete(call: &Call, body: Body) -> Result<Response> {
-    let options = options(call, body).await?;
-    match one(call.target(), &options).await? {
-        Deleted::Pending(object) => Ok(call.answer(StatusCode::OK, object)),
-        Deleted::Gone(object) if call.resource.kind.returns_deleted => Ok(call.answer(StatusCode::OK, object)),
+pub(super) async fn delete(context: &RequestContext, body: Body) -> Result<Response> {
+    let options = options(context, body).await?;
+    match one(context.target(), &options).await? {
+        Deleted::Pending(object) => Ok(context.answer(StatusCode::OK, object)),
+        Deleted::Gone(object) if context.resource.kind.returns_deleted => Ok(context.answer(StatusCode::OK, object)),
         Deleted::Gone(object) => {
-            let kind = call.resource.kind;
+            let kind = context.resource.kind;
             Ok(status_response(&Status::deleted(kind.resource(), object.name(), object.uid())))
         }
     }
 }
 
 /// The options of a deletion, from the body if there is one.
-pub(crate) async fn options(call: &Call, body: Body) -> Result<DeleteOptions> {
+pub(crate) async fn options(context: &RequestContext, body: Body) -> Result<DeleteOptions> {
     let bytes = body::read(body).await?;
     if bytes.is_empty() {
-        return DeleteOptions::parse(call.query(), None);
+        return DeleteOptions::parse(context.query(), None);
     }
-    let media = negotiation::body_media(call.headers());
+    let media = negotiation::body_media(context.headers());
     let json = match media.ok_or_else(|| Status::unsupported_media_type(&body::ACCEPTED))? {
         MediaType::Json => body::check_size(&bytes).map(|()| bytes.to_vec())?,
         MediaType::Yaml => body::yaml(&bytes)?,
@@ -78,12 +78,12 @@ pub(crate) async fn options(call: &Call, body: Body) -> Result<DeleteOptions> {
             Status::bad_request(format!("{kind} in version \"{version}\" cannot be handled as DeleteOptions")).into()
         );
     }
-    DeleteOptions::parse(call.query(), Some(&value))
+    DeleteOptions::parse(context.query(), Some(&value))
 }
 
 /// Deletes one object; starts again from the latest state when what the local replica has does not hold.
 pub(crate) async fn one(target: Target<'_>, options: &DeleteOptions) -> Result<Deleted> {
-    let kind = target.call().resource.kind;
+    let kind = target.context().resource.kind;
     if let Some(why) = (kind.undeletable)(target.name()) {
         return Err(Status::forbidden(kind.resource(), target.name(), why).into());
     }
@@ -109,14 +109,14 @@ async fn attempt(
     options: &DeleteOptions,
     fresh: &mut bool,
 ) -> Result<Attempt<Deleted>> {
-    let call = target.call();
-    let kind = call.resource.kind;
-    check(call, &live, &options.preconditions)?;
+    let context = target.context();
+    let kind = context.resource.kind;
+    check(context, &live, &options.preconditions)?;
     let change = target.change(Operation::Delete, Some(&live.object));
     admission::delete(&change).await?;
     // An eviction has been admitted as the creation of an Eviction.
-    if call.subresource.is_none()
-        && let Some(hooks) = call.hooks(&change).await?
+    if context.subresource.is_none()
+        && let Some(hooks) = context.hooks(&change).await?
     {
         let freshness = &Freshness::new(*fresh, Some((target.key(), live.revision)));
         let admitted =
@@ -125,9 +125,9 @@ async fn attempt(
         admitted?;
     }
     let mut object = live.object.clone();
-    mark(call, &mut object, options);
-    let gone = prepare::is_released(call, &object);
-    let value = if gone { bytes::Bytes::new() } else { call.stored_value(&mut object).await? };
+    mark(context, &mut object, options);
+    let gone = prepare::is_released(context, &object);
+    let value = if gone { bytes::Bytes::new() } else { context.stored_value(&mut object).await? };
     if !gone && live.json == value.slice(1..) {
         // A replica that lags may show one that is on its way out, where another has its name by now.
         if !*fresh {
@@ -139,21 +139,21 @@ async fn attempt(
     let (claim, release) = allocator::difference(kind, Some(&live.object), (!gone).then_some(&object));
     let key = target.key();
     let commit = Commit {
-        resource: &call.resource,
+        resource: &context.resource,
         key: &key,
         expected: Expected::Revision(live.revision),
         value: (!gone).then_some(&value),
         claim: &claim,
         release: &release,
-        also: &[],
-        within: [None, None],
-        fence: call.fence(),
+        extra_writes: &[],
+        parents: [None, None],
+        fence: context.fence(),
     };
-    Ok(match call.server.storage.commit_or_rehearse(commit, options.dry_run).await {
+    Ok(match context.server.storage.commit_or_rehearse(commit, options.dry_run).await {
         Ok(Committed::Done(revision)) => {
             if !options.dry_run {
                 count_churn(target, &live);
-                call.server.admission.wait_for_effect(kind.group, kind.plural, revision).await;
+                context.server.admission.wait_for_effect(kind.group, kind.plural, revision).await;
             }
             // What goes at once never was an object that is to go.
             if gone && kind.grace.is_none() && !live.object.is_deleting() {
@@ -171,18 +171,18 @@ async fn attempt(
 }
 
 /// Marks an object as one that is to go: when, and what has to happen before.
-fn mark(call: &Call, object: &mut Object, options: &DeleteOptions) {
-    let kind = call.resource.kind;
+fn mark(context: &RequestContext, object: &mut Object, options: &DeleteOptions) {
+    let kind = context.resource.kind;
     set_finalizers(object, kind.orphan_by_default, options.propagation);
     let grace = kind.grace_seconds(object, options.grace_period_seconds).max(0);
     if object.is_deleting() {
         // A deletion that has begun can only be hurried, and only by who names a time.
         if options.grace_period_seconds.is_some() {
-            hurry(object, grace, call.env().now());
+            hurry(object, grace, context.env().now());
         }
         return;
     }
-    set_end(object, call.env().now(), grace);
+    set_end(object, context.env().now(), grace);
     let generation = object.generation();
     if generation > 0 {
         ObjectMeta::edit(object.metadata_mut()).generation().set(generation + 1);
@@ -232,8 +232,8 @@ fn set_finalizers(object: &mut Object, orphan_by_default: bool, propagation: Opt
     }
 }
 
-fn check(call: &Call, live: &Live, preconditions: &Preconditions) -> Result<()> {
-    let kind = call.resource.kind.grouped_kind();
+fn check(context: &RequestContext, live: &Live, preconditions: &Preconditions) -> Result<()> {
+    let kind = context.resource.kind.grouped_kind();
     let name = live.object.name();
     if let Some(uid) = &preconditions.uid
         && uid != live.object.uid()
@@ -250,10 +250,10 @@ fn check(call: &Call, live: &Live, preconditions: &Preconditions) -> Result<()> 
 
 /// Counts the deletion of a young object against the memory budget: it is a part of a loop, and not of a clean-up.
 fn count_churn(target: Target<'_>, live: &Live) {
-    let call = target.call();
+    let context = target.context();
     let created = view::metadata(&live.object).creation_timestamp().as_time();
-    if created.is_some_and(|created| call.env().now().duration_since(created).as_secs() < 60) {
-        call.server.memory.replace(&target.write(), live.json.len());
+    if created.is_some_and(|created| context.env().now().duration_since(created).as_secs() < 60) {
+        context.server.memory.replace(&target.write(), live.json.len());
     }
 }
 

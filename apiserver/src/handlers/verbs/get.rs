@@ -11,28 +11,28 @@ use crate::{
         encode::{self, Raw, Show},
         headers,
     },
-    rest::call::Call,
+    rest::context::RequestContext,
 };
 
-pub(super) async fn get(call: &Call) -> Result<Response> {
-    stale::or_local(call, |freshness| read(call, freshness)).await
+pub(super) async fn get(context: &RequestContext) -> Result<Response> {
+    stale::or_local(context, |freshness| read(context, freshness)).await
 }
 
-async fn read(call: &Call, freshness: Freshness) -> Result<Response> {
-    let show = Show::parse(call.query().text("includeObject"), call.encoding)?;
-    let storage = &call.server.storage;
-    let revision = parse_revision(call.query().text("resourceVersion"))?;
+async fn read(context: &RequestContext, freshness: Freshness) -> Result<Response> {
+    let show = Show::parse(context.query().text("includeObject"), context.encoding)?;
+    let storage = &context.server.storage;
+    let revision = parse_revision(context.query().text("resourceVersion"))?;
     let view = storage.view_at_least(revision.or((freshness == Freshness::Local).then_some(0))).await?;
-    let resource = &call.resource;
-    let row = view.get(call.target().key().as_bytes());
-    let row = row.ok_or_else(|| call.not_found())?;
+    let resource = &context.resource;
+    let row = view.get(context.target().key().as_bytes());
+    let row = row.ok_or_else(|| context.not_found())?;
     let raw = Raw::of(&row.value, row.mod_revision).filter(|_| !resource.encrypted);
-    let body = match raw.and_then(|raw| encode::copy(resource, &raw, call.encoding)) {
+    let body = match raw.and_then(|raw| encode::copy(resource, &raw, context.encoding)) {
         Some(body) => body,
         None => {
-            let stored = call.converted(storage.decode(resource, &row)?).await?;
-            encode::one(resource, &stored, stored.revision(), call.encoding, show)?
+            let stored = context.converted(storage.decode(resource, &row)?).await?;
+            encode::one(resource, &stored, stored.revision(), context.encoding, show)?
         }
     };
-    Ok(headers::whole(StatusCode::OK, call.encoding, body, call.headers()))
+    Ok(headers::whole(StatusCode::OK, context.encoding, body, context.headers()))
 }

@@ -13,7 +13,7 @@ use crate::{
     error::Result,
     request::{negotiation::Encoding, query::Query},
     response::headers,
-    rest::call::Call,
+    rest::context::RequestContext,
 };
 
 const COUNT_MAX: usize = 1000;
@@ -46,18 +46,18 @@ struct Version {
     observed_time: Option<String>,
 }
 
-pub(crate) fn is_requested(call: &Call) -> bool {
-    call.subresource.is_none() && call.query().get("history").is_some()
+pub(crate) fn is_requested(context: &RequestContext) -> bool {
+    context.subresource.is_none() && context.query().get("history").is_some()
 }
 
-pub(super) async fn history(call: &Call) -> Result<Response> {
-    call.authorize_also("watch").await?;
-    let (count, before) = options(call.query())?;
-    let view = call.server.storage.view_at_least(None).await?;
-    let hidden_until = call.first_readable_after(0, "watch").await.unwrap_or(0);
-    let key = call.target().key();
-    let now = call.env().now();
-    let time_of = |revision| call.server.timeline.time_of(revision, now).map(api::time::format);
+pub(super) async fn history(context: &RequestContext) -> Result<Response> {
+    context.authorize_also("watch").await?;
+    let (count, before) = options(context.query())?;
+    let view = context.server.storage.view_at_least(None).await?;
+    let hidden_until = context.first_readable_after(0, "watch").await.unwrap_or(0);
+    let key = context.target().key();
+    let now = context.env().now();
+    let time_of = |revision| context.server.timeline.time_of(revision, now).map(api::time::format);
     let mut history = History {
         kind: "History",
         api_version: "kontiki.io/v1",
@@ -74,7 +74,7 @@ pub(super) async fn history(call: &Call) -> Result<Response> {
             history.more = true;
             break;
         }
-        let Ok(object) = (row.version > 0).then(|| object(call, row)).transpose() else {
+        let Ok(object) = (row.version > 0).then(|| object(context, row)).transpose() else {
             history.unreadable = true;
             break;
         };
@@ -94,7 +94,7 @@ pub(super) async fn history(call: &Call) -> Result<Response> {
 
     let mut body = serde_json::to_string(&history).map_err(Status::internal)?;
     json::append_member(&mut body, "versions", &format!("[{}]", versions.join(",")));
-    Ok(headers::whole(StatusCode::OK, Encoding::JSON, body.into_bytes(), call.headers()))
+    Ok(headers::whole(StatusCode::OK, Encoding::JSON, body.into_bytes(), context.headers()))
 }
 
 /// The most versions to return, and the revision that all of them precede.
@@ -106,9 +106,9 @@ fn options(query: &Query) -> Result<(usize, i64)> {
     Ok((count, before.ok_or_else(|| Status::bad_request("historyBefore must be a revision"))?))
 }
 
-fn object(call: &Call, row: &KeyValue) -> Result<String> {
+fn object(context: &RequestContext, row: &KeyValue) -> Result<String> {
     let mut json = Vec::new();
-    call.server.storage.decode(&call.resource, row)?.write_json_at(&mut json, row.mod_revision);
+    context.server.storage.decode(&context.resource, row)?.write_json_at(&mut json, row.mod_revision);
     // A damaged row must not spoil the whole response.
     json::visit_members(&json, |_, _| {}).map_err(Status::internal)?;
     Ok(String::from_utf8(json).map_err(Status::internal)?)

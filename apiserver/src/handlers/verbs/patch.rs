@@ -20,7 +20,7 @@ use crate::{
         options::{FieldValidation, WriteOptions, parse_revision},
     },
     rest::{
-        call::{Call, Live, Written},
+        context::{Live, RequestContext, Written},
         field_manager,
         write::{Draft, Presence, write},
     },
@@ -32,32 +32,32 @@ const STRATEGIC: &str = "application/strategic-merge-patch+json";
 
 type Apply = fn(&Object, &[u8]) -> Result<Decoded, patch::Error>;
 
-pub(crate) async fn patch(call: &Call, body: Body) -> Result<Response> {
-    let written = patched(call, body).await?;
+pub(crate) async fn patch(context: &RequestContext, body: Body) -> Result<Response> {
+    let written = patched(context, body).await?;
     let code = if written.created { StatusCode::CREATED } else { StatusCode::OK };
-    Ok(call.answer_written(code, written))
+    Ok(context.answer_written(code, written))
 }
 
-async fn patched(call: &Call, body: Body) -> Result<Written> {
-    let options = WriteOptions::parse(call.query(), "PatchOptions")?;
-    if call.info().applies() {
-        return server_side_apply(call, body, &options).await;
+async fn patched(context: &RequestContext, body: Body) -> Result<Written> {
+    let options = WriteOptions::parse(context.query(), "PatchOptions")?;
+    if context.info().applies() {
+        return server_side_apply(context, body, &options).await;
     }
-    let apply = form(call)?;
+    let apply = form(context)?;
     let bytes = body::read(body).await?;
     let draft = |live: Option<&Live>| {
-        let live = live.ok_or_else(|| call.not_found())?;
-        let object = apply_to(call, &live.object, &bytes, apply, &options)?;
+        let live = live.ok_or_else(|| context.not_found())?;
+        let object = apply_to(context, &live.object, &bytes, apply, &options)?;
         let revision = parse_revision(object.resource_version())?;
-        super::update::check_revision(call, revision)?;
+        super::update::check_revision(context, revision)?;
         Ok(Draft { object, owned: false, revision })
     };
-    write(call.target(), Presence::Present, &options, &draft).await
+    write(context.target(), Presence::Present, &options, &draft).await
 }
 
 /// The object a patch makes of another one, with defaults.
 pub(crate) fn apply_to(
-    call: &Call,
+    context: &RequestContext,
     object: &Object,
     bytes: &Bytes,
     apply: Apply,
@@ -65,7 +65,7 @@ pub(crate) fn apply_to(
 ) -> Result<Object> {
     body::check_size(bytes)?;
     let mut decoded = apply(object, bytes).map_err(|error| refused(&error, bytes))?;
-    decoded.forgive(call.resource.kind.retired);
+    decoded.forgive(context.resource.kind.retired);
     let Decoded { object: mut patched, problems } = decoded;
     if patched.kind != object.kind || patched.api_version != object.api_version {
         return Err(Status::bad_request("a patch may not change apiVersion or kind").into());
@@ -75,24 +75,26 @@ pub(crate) fn apply_to(
         FieldValidation::Strict if !problems.is_empty() => {
             return Err(invalid_patch(bytes, &format!("strict decoding error: {}", problems.join(", "))));
         }
-        FieldValidation::Warn => problems.into_iter().for_each(|problem| call.warn(problem)),
+        FieldValidation::Warn => problems.into_iter().for_each(|problem| context.warn(problem)),
         FieldValidation::Strict | FieldValidation::Ignore => {}
     }
-    super::check_namespace(call, &mut patched)?;
-    super::check_name(call, &patched)?;
-    call.resource.kind.default(&mut patched);
+    super::check_namespace(context, &mut patched)?;
+    super::check_name(context, &patched)?;
+    context.resource.kind.default(&mut patched);
     Ok(patched)
 }
 
 /// The patch function for the request's content type.
-pub(crate) fn form(call: &Call) -> Result<Apply> {
-    if call.query().flag("force").is_some() {
+pub(crate) fn form(context: &RequestContext) -> Result<Apply> {
+    if context.query().flag("force").is_some() {
         return Err(invalid_options("force", "may not be specified for non-apply patch", false));
     }
-    match negotiation::body_type(call.headers()).as_str() {
+    match negotiation::body_type(context.headers()).as_str() {
         JSON => Ok(patch::json_patch),
         MERGE => Ok(patch::merge_patch),
-        _ if call.resource.kind.custom.is_some() => Err(Status::unsupported_media_type(&[JSON, MERGE, APPLY]).into()),
+        _ if context.resource.kind.custom.is_some() => {
+            Err(Status::unsupported_media_type(&[JSON, MERGE, APPLY]).into())
+        }
         STRATEGIC => Ok(patch::strategic_merge_patch),
         _ => Err(Status::unsupported_patch().into()),
     }
@@ -130,7 +132,7 @@ fn invalid_options(field: &str, why: &str, required: bool) -> Error {
 /// Decodes what is applied, zeros too, for the manager owns what was written. A field that the schema lacks is refused
 /// whatever the client thinks of such fields: nobody could own it.
 fn applied_object(
-    call: &Call,
+    context: &RequestContext,
     (yaml, json): (&[u8], &[u8]),
     expected: &Expected<'_>,
     validation: FieldValidation,
@@ -158,7 +160,7 @@ fn applied_object(
         let rest: Vec<String> = unknown.collect();
         let all = if rest.is_empty() { first } else { format!("errors:\n  {first}\n  {}", rest.join("\n  ")) };
         let Expected { group, version, kind, .. } = expected;
-        let place = format!("{}/{}; {group}/{version}, Kind={kind}", call.namespace(), object.name());
+        let place = format!("{}/{}; {group}/{version}, Kind={kind}", context.namespace(), object.name());
         return Err(Status::unknown(format!("failed to create typed patch object ({place}): {all}")).into());
     }
     let mut repeated = body::duplicate_keys(yaml, &problems);
@@ -172,7 +174,7 @@ fn applied_object(
                 format!("error strict decoding YAML: error converting YAML to JSON: {}", body::yaml_errors(&repeated));
             return Err(Status::bad_request(message).into());
         }
-        FieldValidation::Warn => repeated.into_iter().for_each(|problem| call.warn(problem)),
+        FieldValidation::Warn => repeated.into_iter().for_each(|problem| context.warn(problem)),
         FieldValidation::Strict | FieldValidation::Ignore => {}
     }
     // As it is stored: the same quantity in other words changes nothing.
@@ -182,7 +184,7 @@ fn applied_object(
 
 /// The configuration of a server-side apply, for what the URL names, and the JSON that it was read from.
 pub(crate) async fn configuration(
-    call: &Call,
+    context: &RequestContext,
     body: Body,
     expected: &Expected<'_>,
     options: &WriteOptions,
@@ -192,10 +194,10 @@ pub(crate) async fn configuration(
     }
     let yaml = body::read(body).await?;
     let json = body::yaml(&yaml)?;
-    let mut applied = applied_object(call, (&yaml[..], &json[..]), expected, options.field_validation)?;
-    super::check_namespace(call, &mut applied)?;
+    let mut applied = applied_object(context, (&yaml[..], &json[..]), expected, options.field_validation)?;
+    super::check_namespace(context, &mut applied)?;
     if applied.metadata().is_some_and(|metadata| metadata.get("name").is_some_and(|name| name.as_str().is_some())) {
-        super::check_name(call, &applied)?;
+        super::check_name(context, &applied)?;
     }
     if view::metadata(&applied).managed_fields().as_node().is_some() {
         return Err(Status::bad_request("metadata.managedFields must be nil").into());
@@ -203,10 +205,10 @@ pub(crate) async fn configuration(
     Ok((applied, json))
 }
 
-async fn server_side_apply(call: &Call, body: Body, options: &WriteOptions) -> Result<Written> {
-    let kind = call.resource.kind;
-    let name = call.name();
-    let (mut applied, json) = configuration(call, body, &Expected::of(kind), options).await?;
+async fn server_side_apply(context: &RequestContext, body: Body, options: &WriteOptions) -> Result<Written> {
+    let kind = context.resource.kind;
+    let name = context.name();
+    let (mut applied, json) = configuration(context, body, &Expected::of(kind), options).await?;
     let is_named = !applied.name().is_empty();
     ObjectMeta::edit(applied.metadata_mut()).name().set(name);
     let revision = parse_revision(applied.resource_version())?.filter(|revision| *revision > 0);
@@ -220,14 +222,14 @@ async fn server_side_apply(call: &Call, body: Body, options: &WriteOptions) -> R
         if live.is_none() && !is_named {
             return Err(Status::bad_request("metadata.name must be given to create an object").into());
         }
-        super::update::check_identity(call, &applied, live)?;
-        let mut object = field_manager::apply(call, live, &applied, options)?;
+        super::update::check_identity(context, &applied, live)?;
+        let mut object = field_manager::apply(context, live, &applied, options)?;
         // A status is no configuration that a client could go on from.
-        if call.subresource.is_none() {
+        if context.subresource.is_none() {
             managed_fields::renew_last_applied(&options.field_manager, &mut object, &json);
         }
         Ok(Draft { object, owned: true, revision })
     };
-    let presence = if call.subresource.is_some() { Presence::Present } else { Presence::Either };
-    write(call.target(), presence, options, &draft).await
+    let presence = if context.subresource.is_some() { Presence::Present } else { Presence::Either };
+    write(context.target(), presence, options, &draft).await
 }

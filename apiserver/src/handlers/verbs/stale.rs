@@ -2,7 +2,7 @@
 
 use axum::response::Response;
 
-use crate::{error::Result, request::negotiation::Target, rest::call::Call, watch::quorum::why_stale};
+use crate::{error::Result, request::negotiation::Target, rest::context::RequestContext, watch::quorum::why_stale};
 
 /// How new a read has to be.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -14,24 +14,24 @@ pub(super) enum Freshness {
 }
 
 /// Runs `read`; and again, locally, if the quorum is lost and only a person will see the response.
-pub(super) async fn or_local<F>(call: &Call, read: impl Fn(Freshness) -> F) -> Result<Response>
+pub(super) async fn or_local<F>(context: &RequestContext, read: impl Fn(Freshness) -> F) -> Result<Response>
 where
     F: Future<Output = Result<Response>>,
 {
-    if !is_for_display(call) {
+    if !is_for_display(context) {
         return read(Freshness::AsAsked).await;
     }
     tokio::select! {
         biased;
-        () = call.server.watches.quorum_lost() => {}
+        () = context.server.watches.quorum_lost() => {}
         response = read(Freshness::AsAsked) => return response,
     }
-    call.warn(format!("this may be out of date: {}", why_stale(call.server.storage.store())));
+    context.warn(format!("this may be out of date: {}", why_stale(context.server.storage.store())));
     read(Freshness::Local).await
 }
 
 /// A table is what `kubectl get` prints. `kubectl describe` reads whole objects, and names itself in a header.
-fn is_for_display(call: &Call) -> bool {
-    matches!(call.encoding.target, Target::Table(_))
-        || call.headers().get("kubectl-command").is_some_and(|command| command == "kubectl describe")
+fn is_for_display(context: &RequestContext) -> bool {
+    matches!(context.encoding.target, Target::Table(_))
+        || context.headers().get("kubectl-command").is_some_and(|command| command == "kubectl describe")
 }

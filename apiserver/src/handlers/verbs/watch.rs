@@ -26,11 +26,11 @@ use crate::{
         upgrade,
     },
     response::encode::Show,
-    rest::{call::Call, heartbeat::Watched},
+    rest::{context::RequestContext, heartbeat::Watched},
     server::Server,
     server::metrics::Open,
     watch::{
-        frame::{self, Meaning},
+        frame::{self, WatchEventType},
         hub::{Batch, Cursor},
     },
 };
@@ -50,46 +50,46 @@ const INITIAL_PAGE: usize = 500;
 /// A page of large objects has fewer of them.
 const INITIAL_PAGE_BYTES: usize = 1 << 20;
 
-pub(super) async fn watch(call: &Call) -> Result<Response> {
-    let mut options = ListOptions::parse(call.query(), true)?;
-    options.only(call.name());
-    let show = Show::parse(&options.include_object, call.encoding)?;
-    let (selection, converting) = select(call, &options)?;
+pub(super) async fn watch(context: &RequestContext) -> Result<Response> {
+    let mut options = ListOptions::parse(context.query(), true)?;
+    options.only(context.name());
+    let show = Show::parse(&options.include_object, context.encoding)?;
+    let (selection, converting) = select(context, &options)?;
     let asked = options.revision()?;
     let streamed = options.send_initial_events == Some(true);
     let initial = streamed || (options.send_initial_events.is_none() && asked.unwrap_or(0) == 0);
-    let ended = call.server.watches.admit(call.server.storage.store()).await?;
-    let storage = &call.server.storage;
+    let ended = context.server.watches.admit(context.server.storage.store()).await?;
+    let storage = &context.server.storage;
     let start = match asked {
         Some(revision) if revision > 0 && !initial => revision,
         _ => storage.view_at_least(asked).await?.revision(),
     };
-    if !initial && let Err(error) = call.check_revision(start).await {
+    if !initial && let Err(error) = context.check_revision(start).await {
         // Some clients list again only if this comes as an event.
-        return answer(call, stream::iter([frame::error(&error.0, call.encoding)]));
+        return answer(context, stream::iter([frame::error(&error.0, context.encoding)]));
     }
-    let hub = call.server.hubs.get(&call.resource);
+    let hub = context.server.hubs.get(&context.resource);
     let seconds = options.timeout_seconds.filter(|seconds| *seconds > 0).map(|seconds| seconds.min(SECONDS_MAX));
-    let seconds = seconds.unwrap_or_else(|| LIFETIME.start + call.env().random() % (LIFETIME.end - LIFETIME.start));
+    let seconds = seconds.unwrap_or_else(|| LIFETIME.start + context.env().random() % (LIFETIME.end - LIFETIME.start));
     let end = Instant::now() + Duration::from_secs(seconds);
     let period = if selection.narrowed.is_some() { NARROWED_BOOKMARKS } else { BOOKMARKS };
     let mut bookmarks = interval_at(Instant::now() + period, period);
     bookmarks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let watcher = Watcher {
-        server: call.server.clone(),
-        resource: call.resource.clone(),
-        namespace: call.namespace().to_owned(),
+        server: context.server.clone(),
+        resource: context.resource.clone(),
+        namespace: context.namespace().to_owned(),
         cursor: hub.cursor(
-            start + i64::from(!initial && call.env().has(InjectedBug::ResumeTooLate)),
-            call.namespace(),
+            start + i64::from(!initial && context.env().has(InjectedBug::ResumeTooLate)),
+            context.namespace(),
             &selection,
         ),
         selection,
         converting,
-        encoding: call.encoding,
+        encoding: context.encoding,
         show,
         stage: if initial {
-            Stage::Initial { start, next: String::new(), pages: Pages::of(call, options.clone()) }
+            Stage::Initial { start, next: String::new(), pages: Pages::of(context, options.clone()) }
         } else {
             Stage::Live
         },
@@ -100,25 +100,25 @@ pub(super) async fn watch(call: &Call) -> Result<Response> {
         end,
         ended,
         backlog: Backlog::new(Reader {
-            owner: Owner::of(call.user()),
-            connection: call.extensions().get::<Arc<Connection>>().cloned(),
+            owner: Owner::of(context.user()),
+            connection: context.extensions().get::<Arc<Connection>>().cloned(),
         }),
-        _open: call.server.metrics.open(call.info()),
-        _heartbeats: Watched::by(call),
+        _open: context.server.metrics.open(context.info()),
+        _heartbeats: Watched::by(context),
     };
     let pieces = stream::unfold(watcher, |mut watcher| async move { Some((watcher.next().await?, watcher)) });
-    answer(call, pieces)
+    answer(context, pieces)
 }
 
 /// What selects stored objects and, if a webhook converts them, what selects the results.
-fn select(call: &Call, options: &ListOptions) -> Result<(Arc<Selection>, Option<Arc<Converting>>)> {
-    if let Some(narrowed) = view::selection(call) {
+fn select(context: &RequestContext, options: &ListOptions) -> Result<(Arc<Selection>, Option<Arc<Converting>>)> {
+    if let Some(narrowed) = view::selection(context) {
         return Ok((Arc::new(narrowed), None));
     }
-    let selection = Selection::parse(&call.resource, options)?;
-    Ok(match call.converter_for_reading()? {
+    let selection = Selection::parse(&context.resource, options)?;
+    Ok(match context.converter_for_reading()? {
         Some(converter) => {
-            let preselection = conversion::preselection(&call.resource, &selection);
+            let preselection = conversion::preselection(&context.resource, &selection);
             (Arc::new(preselection), Some(Arc::new(Converting { converter, selection })))
         }
         None => (Arc::new(selection), None),
@@ -132,11 +132,15 @@ struct Converting {
 }
 
 /// A stream of lines or frames, or a WebSocket with a message for each event.
-fn answer(call: &Call, pieces: impl Stream<Item = Bytes> + Send + 'static) -> Result<Response> {
-    let media = call.encoding.media;
-    if upgrade::is_websocket(call.headers()) {
+fn answer(context: &RequestContext, pieces: impl Stream<Item = Bytes> + Send + 'static) -> Result<Response> {
+    let media = context.encoding.media;
+    if upgrade::is_websocket(context.headers()) {
         let kind = if media == MediaType::Protobuf { websocket::Kind::Binary } else { websocket::Kind::Text };
-        return websocket::answer(call, kind, pieces.flat_map(move |piece| stream::iter(frame::apart(piece, media))));
+        return websocket::answer(
+            context,
+            kind,
+            pieces.flat_map(move |piece| stream::iter(frame::apart(piece, media))),
+        );
     }
     let mut response = Response::new(Body::from_stream(pieces.map(Ok::<Bytes, std::io::Error>)));
     *response.status_mut() = StatusCode::OK;
@@ -165,11 +169,11 @@ struct Pages {
 }
 
 impl Pages {
-    fn of(call: &Call, options: ListOptions) -> Self {
-        let objects = (INITIAL_PAGE_BYTES / cost::collection(call).1.max(1)).clamp(1, INITIAL_PAGE);
-        let connection = call.extensions().get::<Arc<Connection>>().cloned();
-        let cost = cost::of_list(call, &ListOptions { limit: objects, ..options });
-        Self { objects, cost, reader: Reader { owner: Owner::of(call.user()), connection } }
+    fn of(context: &RequestContext, options: ListOptions) -> Self {
+        let objects = (INITIAL_PAGE_BYTES / cost::collection(context).1.max(1)).clamp(1, INITIAL_PAGE);
+        let connection = context.extensions().get::<Arc<Connection>>().cloned();
+        let cost = cost::of_list(context, &ListOptions { limit: objects, ..options });
+        Self { objects, cost, reader: Reader { owner: Owner::of(context.user()), connection } }
     }
 }
 
@@ -209,10 +213,10 @@ fn frames(
     show: &mut Show,
 ) -> Result<Bytes> {
     let mut frames = Vec::new();
-    for (meaning, event) in &batch.events {
+    for (event_type, event) in &batch.events {
         frames.push(match &selection.narrowed {
-            Some(narrowed) => frame::narrowed_event(event, *meaning, narrowed)?,
-            None => frame::event(event, *meaning, resource, encoding, *show)?,
+            Some(narrowed) => frame::narrowed_event(event, *event_type, narrowed)?,
+            None => frame::event(event, *event_type, resource, encoding, *show)?,
         });
         show.columns_known |= matches!(encoding.target, Target::Table(_));
     }
@@ -257,8 +261,10 @@ impl Watcher {
         for object in &page.objects {
             let revision = object.revision();
             let frame = match &self.selection.narrowed {
-                Some(narrowed) => frame::narrowed_frame(Meaning::Added, object, revision, narrowed)?,
-                None => frame::frame(Meaning::Added, object, revision, &self.resource, self.encoding, self.show)?,
+                Some(narrowed) => frame::narrowed_frame(WatchEventType::Added, object, revision, narrowed)?,
+                None => {
+                    frame::frame(WatchEventType::Added, object, revision, &self.resource, self.encoding, self.show)?
+                }
             };
             self.shown(&mut out, &frame);
         }

@@ -16,8 +16,8 @@ const REMEMBERED_MAX: usize = 1024;
 #[derive(Default)]
 pub(super) struct Namespaces(Mutex<SweptMap<Box<str>, Arc<StoredObject>, REMEMBERED_MAX>>);
 
-/// The namespace or the CRD of a new object, as it was before admission looked at it.
-pub(crate) struct Within {
+/// The revision that the namespace or the CRD of a new object had before admission, and must still have at the commit.
+pub(crate) struct ParentPrecondition {
     /// Its storage key.
     pub key: String,
     /// The revision it has.
@@ -27,7 +27,7 @@ pub(crate) struct Within {
 impl Storage {
     /// What has to hold of a namespace until something is made in it: a master that lags might make something else in one
     /// that is going, or gone.
-    pub(crate) async fn within(&self, namespace: &str) -> Result<Option<Within>> {
+    pub(crate) async fn namespace_precondition(&self, namespace: &str) -> Result<Option<ParentPrecondition>> {
         let Some(resource) = self.0.resources.get("", "namespaces") else { return Ok(None) };
         let key = resource.key("", namespace);
         let revision = || self.view().get(key.as_bytes()).map(|row| row.mod_revision);
@@ -36,7 +36,7 @@ impl Storage {
             self.barrier().await?;
             found = revision();
         }
-        Ok(found.map(|revision| Within { key, revision }))
+        Ok(found.map(|revision| ParentPrecondition { key, revision }))
     }
 
     /// The revision that last deleted a namespace of this name, if that is later than `revision`. Where the store has

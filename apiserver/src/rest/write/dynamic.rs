@@ -18,7 +18,7 @@ use crate::{
     },
     error::{Error, Result},
     registry::random,
-    rest::call::Call,
+    rest::context::RequestContext,
 };
 
 /// The body of a subresource that shows a part of the stored object as another kind.
@@ -44,7 +44,7 @@ pub(crate) enum Subject<'a> {
 
 /// One attempt of a write that a policy or webhook may match.
 pub(super) struct Dynamic<'a> {
-    call: &'a Call,
+    context: &'a RequestContext,
     hooks: Arc<Hooks>,
     subject: Subject<'a>,
     /// The name that the client gave the object; empty if none.
@@ -52,23 +52,27 @@ pub(super) struct Dynamic<'a> {
 }
 
 impl<'a> Dynamic<'a> {
-    pub(super) async fn select(call: &'a Call, change: &Change<'a>, subject: Subject<'a>) -> Result<Option<Self>> {
+    pub(super) async fn select(
+        context: &'a RequestContext,
+        change: &Change<'a>,
+        subject: Subject<'a>,
+    ) -> Result<Option<Self>> {
         if matches!(subject, Subject::Admitted) {
             return Ok(None);
         }
         let name = if matches!(subject, Subject::Unnamed) { "" } else { change.name };
-        Ok(call.hooks(change).await?.map(|hooks| Self { call, hooks, subject, name }))
+        Ok(context.hooks(change).await?.map(|hooks| Self { context, hooks, subject, name }))
     }
 
     fn freshness(&self, change: &Change<'_>, fresh: bool) -> Freshness {
         let revision = change.old.map_or(0, |old| old.resource_version().parse().unwrap_or_default());
         // A POST has read nothing.
-        let has_read = !fresh && self.call.verb() != "create";
-        Freshness::new(fresh, has_read.then(|| (self.call.target().key(), revision)))
+        let has_read = !fresh && self.context.verb() != "create";
+        Freshness::new(fresh, has_read.then(|| (self.context.target().key(), revision)))
     }
 
     fn request<'r>(&'r self, change: Change<'r>, freshness: &'r Freshness) -> Request<'r> {
-        Request { change, hooks: self.hooks.clone(), options: Options::Write(self.call.query()), freshness }
+        Request { change, hooks: self.hooks.clone(), options: Options::Write(self.context.query()), freshness }
     }
 
     /// Runs the mutating steps. Returns the object's name if they have given a new object another one.
@@ -93,7 +97,7 @@ impl<'a> Dynamic<'a> {
         if object.name().is_empty() || object.name() == change.name {
             return Ok(None);
         }
-        if self.call.verb() != "create" {
+        if self.context.verb() != "create" {
             let (own, url) = (object.name(), change.name);
             let message = format!("the name of the object ({own}) does not match the name on the URL ({url})");
             return Err(Status::bad_request(message).into());
@@ -112,7 +116,7 @@ impl<'a> Dynamic<'a> {
                 ObjectMeta::edit(object.metadata_mut()).name().unset();
                 self.request(Change { name: "", ..*change }, freshness).mutate(Some(&mut *object), true).await?;
                 if object.name().is_empty() {
-                    let name = random::name(self.call.env(), view::metadata(&*object).generate_name());
+                    let name = random::name(self.context.env(), view::metadata(&*object).generate_name());
                     ObjectMeta::edit(object.metadata_mut()).name().set(name);
                 }
                 Ok(())

@@ -19,7 +19,7 @@ use crate::{
     error::{Error, Result},
     registry::storage::{Commit, Committed, Expected},
     response::encode,
-    rest::call::Call,
+    rest::context::RequestContext,
 };
 
 const ATTEMPTS: u32 = 6;
@@ -36,9 +36,9 @@ pub(super) fn protects(pod: &Object) -> bool {
 }
 
 /// Takes a disruption from the budget of a pod, if it has one; refuses if there is none left.
-pub(super) async fn spend(call: &Call, pod: &Object, dry_run: bool) -> Result<()> {
+pub(super) async fn spend(context: &RequestContext, pod: &Object, dry_run: bool) -> Result<()> {
     for _ in 0..ATTEMPTS {
-        let mut budgets = budgets_of(call, pod)?;
+        let mut budgets = budgets_of(context, pod)?;
         let Some((mut budget, revision)) = budgets.pop() else { return Ok(()) };
         if !budgets.is_empty() {
             return Err(Status::failure(Reason::InternalError, AMBIGUOUS).into());
@@ -46,21 +46,21 @@ pub(super) async fn spend(call: &Call, pod: &Object, dry_run: bool) -> Result<()
         if is_free(pod, &budget) {
             return Ok(());
         }
-        take(&mut budget, pod.name(), call.env().now())?;
-        if dry_run || write(call, budget, revision).await? {
+        take(&mut budget, pod.name(), context.env().now())?;
+        if dry_run || write(context, budget, revision).await? {
             return Ok(());
         }
-        call.server.storage.barrier().await?;
+        context.server.storage.barrier().await?;
     }
     Err(Status::too_many_requests(REFUSED, 1).into())
 }
 
 /// The budgets that select a pod, each with its revision.
-fn budgets_of(call: &Call, pod: &Object) -> Result<Vec<(Object, i64)>> {
+fn budgets_of(context: &RequestContext, pod: &Object) -> Result<Vec<(Object, i64)>> {
     let mut found = Vec::new();
-    let storage = &call.server.storage;
+    let storage = &context.server.storage;
     let Some(resource) = storage.resources().get("policy", "poddisruptionbudgets") else { return Ok(found) };
-    for stored in storage.lookup_all("policy", "poddisruptionbudgets", call.namespace())? {
+    for stored in storage.lookup_all("policy", "poddisruptionbudgets", context.namespace())? {
         let budget = encode::decode(&resource, &stored)?;
         if selects(&budget, pod) {
             found.push((budget, stored.revision()));
@@ -146,18 +146,18 @@ fn note_exhaustion(status: &mut PodDisruptionBudgetStatusMut<'_>, now: Timestamp
 }
 
 /// Writes a budget as it was read at `revision`; false if somebody else changed it meanwhile.
-async fn write(call: &Call, mut budget: Object, revision: i64) -> Result<bool> {
-    let storage = &call.server.storage;
+async fn write(context: &RequestContext, mut budget: Object, revision: i64) -> Result<bool> {
+    let storage = &context.server.storage;
     let missing = || Status::internal("disruption budgets are not served");
     let resource = storage.resources().get("policy", "poddisruptionbudgets").ok_or_else(missing)?;
     let kind: &'static Kind = resource.kind;
     let value = encode::value(kind, &mut budget);
-    let key = resource.key(call.namespace(), budget.name());
+    let key = resource.key(context.namespace(), budget.name());
     let commit = Commit {
         key: &key,
         expected: Expected::Revision(revision),
         value: Some(&value),
-        fence: call.fence(),
+        fence: context.fence(),
         ..Commit::of(&resource)
     };
     Ok(matches!(storage.commit_or_rehearse(commit, false).await?, Committed::Done(_)))

@@ -12,7 +12,7 @@ use api::{
     },
 };
 
-use crate::{error::Result, rest::call::Call};
+use crate::{error::Result, rest::context::RequestContext};
 
 /// Says which service an EndpointSlice belongs to.
 const SERVICE_LABEL: &str = "kubernetes.io/service-name";
@@ -93,13 +93,13 @@ pub(super) fn check_address(address: IpAddr) -> Result<()> {
 }
 
 /// A pod, by default at the first port that it names.
-pub(super) async fn pod(call: &Call) -> Result<Target> {
-    let name = Name::parse(call.name())?;
-    let pod = call.proxied(name.object)?.latest().await?.object;
+pub(super) async fn pod(context: &RequestContext) -> Result<Target> {
+    let name = Name::parse(context.name())?;
+    let pod = context.proxied(name.object)?.latest().await?.object;
     let ports = Pod::of(&pod).spec().containers().iter().flat_map(Container::ports);
     let mut ports = ports.filter_map(|port| u16::try_from(port.container_port()).ok());
     let port = name.number()?.or_else(|| ports.next()).unwrap_or(80);
-    in_pod(&pod, call.namespace(), port, name.tls)
+    in_pod(&pod, context.namespace(), port, name.tls)
 }
 
 fn in_pod(pod: &Object, namespace: &str, port: u16, tls: bool) -> Result<Target> {
@@ -111,13 +111,13 @@ fn in_pod(pod: &Object, namespace: &str, port: u16, tls: bool) -> Result<Target>
 }
 
 /// One of the ready endpoints of a service, chosen by `random`.
-pub(super) async fn service(call: &Call, random: u64) -> Result<Target> {
-    let name = Name::parse(call.name())?;
-    let namespace = call.namespace();
-    let service = call.proxied(name.object)?.latest().await?.object;
+pub(super) async fn service(context: &RequestContext, random: u64) -> Result<Target> {
+    let name = Name::parse(context.name())?;
+    let namespace = context.namespace();
+    let service = context.proxied(name.object)?.latest().await?.object;
     let unavailable = || Status::unavailable(format!("no endpoints available for service \"{}\"", name.object));
     let port_name = port_name(Service::of(&service), name.port).ok_or_else(unavailable)?;
-    let slices = slices(call, namespace, name.object);
+    let slices = slices(context, namespace, name.object);
     let ready = endpoints(slices.iter().map(EndpointSlice::of), port_name);
     let count = u64::try_from(ready.len()).unwrap_or(u64::MAX);
     let chosen = random.checked_rem(count).and_then(|index| ready.get(usize::try_from(index).ok()?));
@@ -145,9 +145,9 @@ fn port_name<'a>(service: Service<'a>, asked: &str) -> Option<&'a str> {
     Some(found?.name())
 }
 
-fn slices(call: &Call, namespace: &str, service: &str) -> Vec<Object> {
+fn slices(context: &RequestContext, namespace: &str, service: &str) -> Vec<Object> {
     let mut found = Vec::new();
-    call.server.storage.visit_local("discovery.k8s.io", "endpointslices", namespace, |_, slice| {
+    context.server.storage.visit_local("discovery.k8s.io", "endpointslices", namespace, |_, slice| {
         if slice.header().label(SERVICE_LABEL) == Some(service) {
             found.extend(slice.to_object(EndpointSlice::TYPE).ok());
         }

@@ -40,10 +40,10 @@ const REPRESENTATIONS: [&str; 5] = [
     "application/vnd.kubernetes.protobuf;stream=watch",
 ];
 
-/// A request on its way. It reaches stored objects through a [`super::target::Target`].
+/// An authorized request with its resource and encoding. A handler reaches stored objects through a [`super::target::Target`].
 ///
 /// What a handler reads from `server.storage` itself, such as the node of a pod, it reads by the server's own authority.
-pub(crate) struct Call {
+pub(crate) struct RequestContext {
     request: Authorized,
     pub(crate) server: Arc<Server>,
     pub(crate) resource: Arc<Resource>,
@@ -60,7 +60,7 @@ pub(super) enum Admitted {
     ProxyPath(String),
 }
 
-impl Deref for Call {
+impl Deref for RequestContext {
     type Target = Authorized;
 
     fn deref(&self) -> &Authorized {
@@ -68,7 +68,7 @@ impl Deref for Call {
     }
 }
 
-impl Call {
+impl RequestContext {
     /// Finds the resource and the encoding; `None` when no such API group is served.
     pub(crate) fn route(server: &Arc<Server>, request: Authorized) -> Result<Option<Self>> {
         server.storage.store().check_sound()?;
