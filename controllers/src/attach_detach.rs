@@ -24,7 +24,7 @@ use crate::framework::caches::resources::{
     CSI_DRIVERS, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, VOLUME_ATTACHMENTS,
 };
 use crate::framework::caches::storage::ATTACHED_VOLUME;
-use crate::framework::plan::{Act, Action, Confirm, Deletion, Plan, normal, warning};
+use crate::framework::plan::{Action, Deletion, Plan, PlannedRequest, Precondition, normal, warning};
 use crate::framework::{Context, Controller, Watch};
 use crate::meta::at_revision;
 use crate::shared::forced_deletion::confirm;
@@ -93,7 +93,7 @@ impl View<'_> {
                 continue;
             }
             if state.lists(self.name) {
-                plan.act(self.list(state, false));
+                plan.request(self.list(state, false));
             }
             match holder.filter(|_| exclusive) {
                 Some(holder) => complain(&mut plan, place, "Multi-Attach error", &self.why_held(holder, first)),
@@ -136,7 +136,11 @@ impl View<'_> {
             let uses = |attachment: &Value, volume: &Key| {
                 Unstructured::of(attachment).metadata().annotations().get(ATTACHED_VOLUME) == Some(&*volume.name)
             };
-            plan.act(Action::Confirm(Confirm::Unused { key: Key::new("", self.name), by: VOLUME_ATTACHMENTS, uses }));
+            plan.request(Action::Confirm(Precondition::Unused {
+                key: Key::new("", self.name),
+                by: VOLUME_ATTACHMENTS,
+                uses,
+            }));
         }
         let body = json!({
             "apiVersion": "storage.k8s.io/v1", "kind": "VolumeAttachment",
@@ -144,19 +148,19 @@ impl View<'_> {
             "spec": {"attacher": self.volume.driver, "nodeName": node, "source": used.source},
         });
         let failed = warning(&used.pod, FAILED, format!("AttachVolume.Attach failed for volume {:?} : ", used.volume));
-        plan.act(Act::from(Action::Create { resource: VOLUME_ATTACHMENTS, body }).complain(failed));
+        plan.request(PlannedRequest::from(Action::Create { resource: VOLUME_ATTACHMENTS, body }).complain(failed));
     }
 
     /// Tells the node what the driver has done, and the pods why they wait.
     fn follow(&self, plan: &mut Plan, place: &Place, node: &NodeState, attachment: &Attachment) {
         if !attachment.is_annotated {
             let patch = json!({"metadata": {"annotations": {ATTACHED_VOLUME: self.name}}});
-            plan.act(Action::Patch { resource: VOLUME_ATTACHMENTS, key: attachment.key(), subresource: "", patch });
+            plan.request(Action::Patch { resource: VOLUME_ATTACHMENTS, key: attachment.key(), subresource: "", patch });
         }
         let status = attachment.object.status.clone().unwrap_or_default();
         if self.volume.is_built_in() && !status.attached && !attachment.is_deleting() {
             let patch = json!({"status": {"attached": true}});
-            return plan.act(Action::Patch {
+            return plan.request(Action::Patch {
                 resource: VOLUME_ATTACHMENTS,
                 key: attachment.key(),
                 subresource: "status",
@@ -168,14 +172,19 @@ impl View<'_> {
             if attached && attachment.is_annotated {
                 // Changes nothing, and ends the plan if the attachment is being detached by now.
                 let patch = at_revision(json!({}), attachment.object.metadata.resource_version.as_deref());
-                plan.act(Action::Patch { resource: VOLUME_ATTACHMENTS, key: attachment.key(), subresource: "", patch });
+                plan.request(Action::Patch {
+                    resource: VOLUME_ATTACHMENTS,
+                    key: attachment.key(),
+                    subresource: "",
+                    patch,
+                });
             }
-            let mut act = Act::from(self.list(node, attached));
-            act.on_success = place.uses.first().filter(|_| attached).map(|used| {
+            let mut request = PlannedRequest::from(self.list(node, attached));
+            request.on_success = place.uses.first().filter(|_| attached).map(|used| {
                 let message = format!("AttachVolume.Attach succeeded for volume {:?} ", used.volume);
                 normal(&used.pod, "SuccessfulAttachVolume", message)
             });
-            plan.act(act);
+            plan.request(request);
         }
         if attached {
             return;
@@ -202,19 +211,23 @@ impl View<'_> {
                 None => return,
                 Some(fence) if !fence.remaining.is_zero() => return plan.wake(fence.remaining),
                 Some(fence) => {
-                    plan.act(confirm(&fence.lease));
-                    plan.act(self.list(node, false));
+                    plan.request(confirm(&fence.lease));
+                    plan.request(self.list(node, false));
                 }
             },
             // If the node does not list the volume this changes nothing, and ends the plan if the cache is behind.
-            Some(node) if attachment.is_some() || node.lists(self.name) => plan.act(self.list(node, false)),
+            Some(node) if attachment.is_some() || node.lists(self.name) => plan.request(self.list(node, false)),
             None if attachment.is_some() => {
-                plan.act(Action::Confirm(Confirm::Absent { resource: NODES, key: Key::new("", name), uid: None }));
+                plan.request(Action::Confirm(Precondition::Absent {
+                    resource: NODES,
+                    key: Key::new("", name),
+                    uid: None,
+                }));
             }
             _ => {}
         }
         if let Some(attachment) = attachment {
-            plan.act(Deletion::new(
+            plan.request(Deletion::new(
                 VOLUME_ATTACHMENTS,
                 &attachment.object.metadata,
                 "no pod on its node needs the volume",

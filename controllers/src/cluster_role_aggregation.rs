@@ -46,7 +46,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
     }
     if view.role.rules.clone().unwrap_or_default() != rules {
         let patch = json!({ "rules": rules });
-        plan.act(Action::Patch { resource: CLUSTER_ROLES, key: Key::new("", name), subresource: "", patch });
+        plan.request(Action::Patch { resource: CLUSTER_ROLES, key: Key::new("", name), subresource: "", patch });
     }
     plan
 }

@@ -16,7 +16,7 @@ use serde_json::json;
 use crate::framework::caches::decode;
 use crate::framework::caches::resources::{CRON_JOBS, JOBS};
 use crate::framework::plan::merge_diff::json as to_json;
-use crate::framework::plan::{Act, Action, Pace, Plan, normal, warning};
+use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest, normal, warning};
 use crate::framework::{Context, Controller, Item, Watch, controller_of, itself};
 use crate::meta;
 use crate::shared::pod_control::Owner;
@@ -65,7 +65,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
     let children = Children::new(&mut plan, view);
     if let Some(patch) = children.news(view) {
         // The next move follows when this is seen.
-        plan.act(status(view, patch, children.last_schedule));
+        plan.request(status(view, patch, children.last_schedule));
         return plan;
     }
     history::clean_up(&mut plan, view);
@@ -106,16 +106,19 @@ fn begin(plan: &mut Plan, view: &View<'_>, children: &Children<'_>, timetable: &
         }
         Some("Replace") => {
             let reason = "its CronJob replaces it with the next run";
-            plan.step(Pace::Together, children.active.iter().map(|job| history::delete(view, job, reason)).collect());
+            plan.step(
+                Concurrency::Together,
+                children.active.iter().map(|job| history::delete(view, job, reason)).collect(),
+            );
         }
         _ => {}
     }
-    plan.act(
-        Act::from(Action::Create { resource: JOBS, body: to_json(&job) })
+    plan.request(
+        PlannedRequest::from(Action::Create { resource: JOBS, body: to_json(&job) })
             .say(normal(&about, "SuccessfulCreate", format!("Created job {name}")))
             .complain(warning(&about, "FailedCreate", "Error creating job: ")),
     );
-    plan.act(status(view, json!({"lastScheduleTime": seconds(time)}), Some(time)));
+    plan.request(status(view, json!({"lastScheduleTime": seconds(time)}), Some(time)));
 }
 
 fn owner(cron_job: &CronJob) -> Owner<'_> {

@@ -45,7 +45,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let skew = wall_clock::skew(context, item, created);
     match Duration::try_from(end.duration_since(context.now) - skew) {
         Ok(left) if !left.is_zero() && !is_hasty => plan.wake(left),
-        _ => plan.act(Deletion::new(item.resource.clone(), &request, "it has expired")),
+        _ => plan.request(Deletion::new(item.resource.clone(), &request, "it has expired")),
     }
     Some(plan)
 }

@@ -13,7 +13,7 @@ use serde_json::json;
 
 use crate::framework::caches::resources::{CONTROLLER_REVISIONS, DAEMON_SETS, NODES, PODS};
 use crate::framework::caches::{Cached, decode};
-use crate::framework::plan::{Act, Action, Pace, Plan, warning};
+use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest, warning};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, controller_of, itself};
 use crate::meta;
 use crate::shared::pod_control::{Claim, Owner, patch_metadata, patch_metadata_of, reassign, wake_adopters};
@@ -107,9 +107,9 @@ pub fn reconcile(view: &View<'_>) -> Plan {
         moves = rolling::moves(&facts);
     }
     let deletions = moves.delete.iter().take(BURST).map(|pod| owner.delete(&pod.view)).collect();
-    plan.step(Pace::Together, deletions);
+    plan.step(Concurrency::Together, deletions);
     moves.create.truncate(BURST);
-    plan.step(Pace::SlowStart, template::creations(&facts, &moves.create));
+    plan.step(Concurrency::SlowStart, template::creations(&facts, &moves.create));
     history.clean_up(&mut plan, &facts);
     status::report(&mut plan, &facts);
     plan
@@ -119,12 +119,12 @@ fn owner(daemon_set: &DaemonSet) -> Owner<'_> {
     Owner { api_version: API_VERSION, kind: KIND, metadata: &daemon_set.metadata }
 }
 
-type Claimed<'a> = (Vec<&'a DaemonPod<'a>>, Vec<&'a Revision<'a>>, Vec<Act>);
+type Claimed<'a> = (Vec<&'a DaemonPod<'a>>, Vec<&'a Revision<'a>>, Vec<PlannedRequest>);
 
 /// The pods and revisions that are its own, and the patches that make or unmake others so.
 fn claim<'a>(view: &View<'a>, selector: &apimachinery::selector::LabelSelector) -> Claimed<'a> {
     let owner = owner(view.daemon_set);
-    let (mut pods, mut revisions, mut claims) = (Vec::new(), Vec::new(), Vec::<Act>::new());
+    let (mut pods, mut revisions, mut claims) = (Vec::new(), Vec::new(), Vec::<PlannedRequest>::new());
     for pod in view.pods {
         let object = pod.view.object;
         match owner.claim(selector, object) {

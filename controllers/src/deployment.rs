@@ -15,7 +15,7 @@ use serde_json::json;
 
 use crate::framework::caches::decode;
 use crate::framework::caches::resources::{DEPLOYMENTS, PODS, REPLICA_SETS};
-use crate::framework::plan::{Act, Action, Plan, normal};
+use crate::framework::plan::{Action, Plan, PlannedRequest, normal};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, controller_of, itself};
 use crate::meta::{self, key};
 use crate::shared::pod_control::{PodView, reassign, views};
@@ -105,7 +105,10 @@ pub fn reconcile(view: &View<'_>) -> Plan {
 }
 
 /// The replica sets that are its own, and the patches that make or unmake them so.
-fn claim<'a>(view: &View<'a>, selector: &apimachinery::selector::LabelSelector) -> (Vec<&'a ReplicaSet>, Vec<Act>) {
+fn claim<'a>(
+    view: &View<'a>,
+    selector: &apimachinery::selector::LabelSelector,
+) -> (Vec<&'a ReplicaSet>, Vec<PlannedRequest>) {
     let metadata = &view.deployment.metadata;
     let leaving = metadata.deletion_timestamp.is_some();
     let (mut owned, mut claims) = (Vec::new(), Vec::new());
@@ -134,7 +137,10 @@ fn claim<'a>(view: &View<'a>, selector: &apimachinery::selector::LabelSelector) 
     (owned, claims)
 }
 
-fn own(replica_set: &ReplicaSet, owners: Vec<k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference>) -> Act {
+fn own(
+    replica_set: &ReplicaSet,
+    owners: Vec<k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference>,
+) -> PlannedRequest {
     patch_replica_set(replica_set, json!({"metadata": {"ownerReferences": owners}})).into()
 }
 
@@ -188,7 +194,7 @@ fn wanted(spec: &DeploymentSpec) -> i32 {
 }
 
 /// Scales a replica set and notes what it was scaled for. Nothing when all is so already.
-fn scale_to(view: &View<'_>, spec: &DeploymentSpec, replica_set: &ReplicaSet, size: i32) -> Option<Act> {
+fn scale_to(view: &View<'_>, spec: &DeploymentSpec, replica_set: &ReplicaSet, size: i32) -> Option<PlannedRequest> {
     let mut patch = json!({});
     let before = asked(replica_set);
     if before != size {
@@ -201,14 +207,14 @@ fn scale_to(view: &View<'_>, spec: &DeploymentSpec, replica_set: &ReplicaSet, si
     if patch == json!({}) {
         return None;
     }
-    let act = Act::from(patch_replica_set(replica_set, patch));
+    let request = PlannedRequest::from(patch_replica_set(replica_set, patch));
     if before == size {
-        return Some(act);
+        return Some(request);
     }
     let direction = if size > before { "up" } else { "down" };
     let message = format!("Scaled {direction} replica set {} from {before} to {size}", name(replica_set));
     let about = meta::reference("apps/v1", "Deployment", &view.deployment.metadata);
-    Some(act.say(normal(&about, "ScalingReplicaSet", message)))
+    Some(request.say(normal(&about, "ScalingReplicaSet", message)))
 }
 
 fn patch_replica_set(replica_set: &ReplicaSet, patch: serde_json::Value) -> Action {

@@ -17,7 +17,7 @@ use serde_json::json;
 use crate::framework::caches::devices::{consumers, results};
 use crate::framework::caches::resources::PODS;
 use crate::framework::caches::{Cached, Caches, Digest, decode, mentions};
-use crate::framework::plan::{Act, Action, Pace, Plan, normal};
+use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest, normal};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
 use crate::meta::{self, at_revision, reference};
 use crate::shared::forced_deletion::{delete_gracefully, disrupted, patch_status};
@@ -144,18 +144,18 @@ fn evict(context: &Context<'_>, claim: &Key) -> Option<Plan> {
 
         let message = format!("Marking for deletion Pod {}", meta::key(&pod.metadata));
         let event = normal(&reference("v1", "Pod", &pod.metadata), "DeviceTaintManagerEviction", message);
-        let deletion = Act::from(delete_gracefully(&pod, "its device has a NoExecute taint")).say(event);
+        let deletion = PlannedRequest::from(delete_gracefully(&pod, "its device has a NoExecute taint")).say(event);
         let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
         if conditions.any(|condition| condition.reason.as_deref() == Some(REASON)) {
             first.push(deletion);
         } else {
             let status = disrupted(&pod, REASON, "Device Taint manager: deleting due to NoExecute taint", context.now);
-            first.push(Act::from(patch_status(&pod, &status)));
+            first.push(PlannedRequest::from(patch_status(&pod, &status)));
             second.push(deletion);
         }
     }
-    plan.step(Pace::Together, first);
-    plan.step(Pace::Together, second);
+    plan.step(Concurrency::Together, first);
+    plan.step(Concurrency::Together, second);
     Some(plan)
 }
 
@@ -198,7 +198,7 @@ fn report(context: &Context<'_>, rule: &Key) -> Option<Plan> {
         last_transition_time: since.unwrap_or(Time(context.now)),
     });
     let patch = at_revision(json!({"status": {"conditions": conditions}}), found.metadata.resource_version.as_deref());
-    plan.act(Action::Patch { resource: DEVICE_TAINT_RULES, key: rule.clone(), subresource: "status", patch });
+    plan.request(Action::Patch { resource: DEVICE_TAINT_RULES, key: rule.clone(), subresource: "status", patch });
     Some(plan)
 }
 

@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 use crate::framework::caches::resources::{ENDPOINT_SLICES, NODES, PODS, SERVICES};
 use crate::framework::caches::{Cached, Caches, decode};
 use crate::framework::plan::merge_diff::{json as to_json, merge_diff, with_list};
-use crate::framework::plan::{Act, Action, Burst, Deletion, Pace, Plan, warning};
+use crate::framework::plan::{Action, Burst, Concurrency, Deletion, Plan, PlannedRequest, warning};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
 use crate::meta::{self, Names, Strings};
 use crate::pod_digest::backend::Backend;
@@ -131,16 +131,16 @@ fn decide(view: &Facts<'_>, capacity: &hints::Capacity) -> Plan {
     }
     let others = view.slices.iter().filter(|slice| !families.contains(&&*slice.address_type));
     deletions.extend(others.map(delete));
-    plan.step(Pace::Together, writes);
+    plan.step(Concurrency::Together, writes);
     // What a slice says elsewhere now is there before the slice goes.
     if !burst.is_full() {
-        plan.step(Pace::Together, deletions);
+        plan.step(Concurrency::Together, deletions);
     }
     plan
 }
 
 /// What makes the slice as it should be; nothing when it is. Its annotations are left alone unless `metadata` has a map of them.
-fn write(metadata: &ObjectMeta, family: &str, slot: Slot<'_>, names: &mut Names) -> Option<Act> {
+fn write(metadata: &ObjectMeta, family: &str, slot: Slot<'_>, names: &mut Names) -> Option<PlannedRequest> {
     let mut slice = EndpointSlice {
         metadata: metadata.clone(),
         address_type: family.to_owned(),
@@ -191,7 +191,7 @@ fn labels(service: &Service) -> Strings {
     labels
 }
 
-fn delete(slice: &EndpointSlice) -> Act {
+fn delete(slice: &EndpointSlice) -> PlannedRequest {
     Deletion::new(ENDPOINT_SLICES, &slice.metadata, "its Service does not need it").into()
 }
 

@@ -66,7 +66,7 @@ fn decide(service: Option<&Service>, pods: &[Arc<Backend>], endpoints: Option<&E
             write(&mut plan, service, pods, endpoints);
         }
         (None, Some(endpoints)) if is_ours(endpoints.metadata.labels.as_ref()) => {
-            plan.act(Deletion::new(ENDPOINTS, &endpoints.metadata, "its Service is gone"));
+            plan.request(Deletion::new(ENDPOINTS, &endpoints.metadata, "its Service is gone"));
         }
         _ => {}
     }
@@ -92,7 +92,7 @@ fn write(plan: &mut Plan, service: &Service, pods: &[Arc<Backend>], present: Opt
         subsets: Some(subsets),
     };
     let Some(present) = present else {
-        plan.act(Action::Create { resource: ENDPOINTS, body: to_json(&wanted) });
+        plan.request(Action::Create { resource: ENDPOINTS, body: to_json(&wanted) });
         return;
     };
     let kept = |endpoints: &Endpoints| {
@@ -102,7 +102,7 @@ fn write(plan: &mut Plan, service: &Service, pods: &[Arc<Backend>], present: Opt
     let subsets = [present, &wanted].map(|endpoints| endpoints.subsets.as_deref().unwrap_or_default());
     if let Some(patch) = with_list(merge_diff(&kept(present), &kept(&wanted)), "subsets", subsets) {
         let patch = meta::at_revision(patch, present.metadata.resource_version.as_deref());
-        plan.act(Action::Patch { resource: ENDPOINTS, key: meta::key(&present.metadata), subresource: "", patch });
+        plan.request(Action::Patch { resource: ENDPOINTS, key: meta::key(&present.metadata), subresource: "", patch });
     }
 }
 

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PODS};
 use crate::framework::caches::storage::{pod_with_storage, volumes_of};
-use crate::framework::plan::{Act, Action, Pace, Plan, warning};
+use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest, warning};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
 use crate::meta::{controller_reference, controller_uid, reference};
 
@@ -26,7 +26,7 @@ pub static CONTROLLER: Controller = Controller {
 fn reconcile(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let entry = context.caches.get(&PODS, &item.key).filter(|entry| !entry.object.header().deleting)?;
     let pod = pod_with_storage(&entry)?;
-    let (mut plan, mut acts) = (Plan::default(), Vec::new());
+    let (mut plan, mut requests) = (Plan::default(), Vec::new());
     for volume in volumes_of(&pod) {
         let Some(template) = volume.ephemeral.as_ref().and_then(|source| source.volume_claim_template.as_ref()) else {
             continue;
@@ -39,7 +39,7 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Option<Plan> {
         match context.caches.get(&PERSISTENT_VOLUME_CLAIMS, &key) {
             None => {
                 let create = Action::Create { resource: PERSISTENT_VOLUME_CLAIMS, body: claim(&pod, &key, template) };
-                acts.push(Act::from(create).complain(complaint(format!("create PVC {}: ", key.name))));
+                requests.push(PlannedRequest::from(create).complain(complaint(format!("create PVC {}: ", key.name))));
             }
             Some(claim) if controller_uid(&claim.object) == pod.metadata.uid.as_deref() => {}
             Some(_) => plan.events.push(complaint(format!(
@@ -48,7 +48,7 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Option<Plan> {
             ))),
         }
     }
-    plan.step(Pace::Together, acts);
+    plan.step(Concurrency::Together, requests);
     Some(plan)
 }
 

@@ -17,7 +17,9 @@ use serde_json::{Value, json};
 
 use crate::framework::caches::resources::{CONTROLLER_REVISIONS, ENDPOINT_SLICES, JOBS, LEASES, PODS, REPLICA_SETS};
 use crate::framework::caches::{Cached, Caches, Lookup, finalizers};
-use crate::framework::plan::{Act, Action, Confirm, Deletion, Pace, Plan, Propagation, normal, warning};
+use crate::framework::plan::{
+    Action, Concurrency, Deletion, Plan, PlannedRequest, Precondition, Propagation, normal, warning,
+};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch};
 use crate::meta;
 
@@ -95,8 +97,8 @@ fn collect(view: &View<'_>) -> Plan {
         match owner {
             Owner::Missing(resource, key) => {
                 let uid = Some(reference.uid.to_string());
-                let gone = Confirm::Absent { resource: resource.clone(), key: key.clone(), uid };
-                confirmations.push(Act::from(Action::Confirm(gone)));
+                let gone = Precondition::Absent { resource: resource.clone(), key: key.clone(), uid };
+                confirmations.push(PlannedRequest::from(Action::Confirm(gone)));
             }
             Owner::Unresolvable => {
                 let OwnerReference { kind, name, .. } = reference;
@@ -115,16 +117,16 @@ fn collect(view: &View<'_>) -> Plan {
     if kept.len() == view.owners.len() {
         return plan;
     }
-    plan.step(Pace::Together, confirmations);
+    plan.step(Concurrency::Together, confirmations);
     if kept.is_empty() {
-        plan.act(delete(view));
+        plan.request(delete(view));
     } else {
-        plan.act(owners_patch(view.resource, view.object, kept.into_iter()));
+        plan.request(owners_patch(view.resource, view.object, kept.into_iter()));
     }
     plan
 }
 
-fn delete(view: &View<'_>) -> Act {
+fn delete(view: &View<'_>) -> PlannedRequest {
     // A policy in the request replaces the object's own finalizer, so it has to say the same.
     let is_awaited = view.owners.iter().any(|(_, owner)| *owner == Owner::Waiting);
     let has_dependents = || !view.context.caches.dependents(&view.object.object.header().uid).is_empty();
@@ -143,7 +145,7 @@ fn delete(view: &View<'_>) -> Act {
     let event = (!is_routine).then(|| normal(&view.about(), "GarbageCollected", format!("Deleted, because {reason}")));
 
     let deletion = Deletion::new(view.resource.clone(), &*view.object.object, reason).with_propagation(propagation);
-    Act { on_success: event, ..Act::from(deletion) }
+    PlannedRequest { on_success: event, ..PlannedRequest::from(deletion) }
 }
 
 /// Does what the finalizers of a Terminating object ask of the garbage collector.
@@ -159,11 +161,11 @@ fn finalize(view: &View<'_>) -> Plan {
         // Owners in a cycle would wait for each other for ever: this one stops holding up its own.
         let unblocked =
             header.owner_references.iter().map(|owner| OwnerReference { block_owner_deletion: false, ..owner.clone() });
-        plan.act(owners_patch(view.resource, view.object, unblocked.collect::<Vec<_>>().iter()));
+        plan.request(owners_patch(view.resource, view.object, unblocked.collect::<Vec<_>>().iter()));
     } else if caches.dependents(&header.uid).iter().any(|(_, dependent)| blocks(dependent, &header.uid)) {
         plan.wake(LOOK_AGAIN);
     } else {
-        plan.act(without_finalizer(view, FOREGROUND));
+        plan.request(without_finalizer(view, FOREGROUND));
     }
     plan
 }
@@ -179,16 +181,16 @@ fn orphan(plan: &mut Plan, view: &View<'_>) {
     let forget = |(resource, dependent): &(Resource, Cached)| {
         let owners = dependent.object.header().owner_references.iter();
         let rest = owners.filter(|reference| reference.uid != *uid);
-        Act::from(owners_patch(resource, dependent, rest))
+        PlannedRequest::from(owners_patch(resource, dependent, rest))
     };
-    plan.step(Pace::Together, view.context.caches.dependents(uid).iter().map(forget).collect());
+    plan.step(Concurrency::Together, view.context.caches.dependents(uid).iter().map(forget).collect());
 
     // A dependent that the caches do not show yet would be collected once the owner is gone.
     if !view.context.env.has(InjectedBug::OrphanByOldCaches) {
-        let confirmation = Act::from(Action::Confirm(Confirm::NoDependents { uid: uid.to_string() }));
-        plan.act(confirmation.complain(normal(&view.about(), "Orphaning", "Its deletion waits, because ")));
+        let confirmation = PlannedRequest::from(Action::Confirm(Precondition::NoDependents { uid: uid.to_string() }));
+        plan.request(confirmation.complain(normal(&view.about(), "Orphaning", "Its deletion waits, because ")));
     }
-    plan.act(without_finalizer(view, ORPHAN));
+    plan.request(without_finalizer(view, ORPHAN));
 }
 
 fn without_finalizer(view: &View<'_>, finalizer: &str) -> Action {

@@ -27,7 +27,7 @@ use crate::framework::caches::resources::{
     ROLES, SECRETS, SERVICE_ACCOUNTS, SERVICES,
 };
 use crate::framework::caches::{Cached, Caches, Lookup};
-use crate::framework::plan::{Act, Action, Pace, Plan, Step};
+use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest, Step};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch};
 use crate::ingress::challenges;
 use crate::ingress::class::NAME as CLASS;
@@ -291,7 +291,7 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Plan {
     plan.unwrap_or_default()
 }
 
-fn status_patch(resource: &Resource, metadata: &Metadata, status: &Value) -> Act {
+fn status_patch(resource: &Resource, metadata: &Metadata, status: &Value) -> PlannedRequest {
     let patch = at_revision(json!({"status": status}), metadata.resource_version.as_deref());
     let key = Key::new(metadata.namespace.as_str(), metadata.name.as_str());
     Action::Patch { resource: resource.clone(), key, subresource: "status", patch }.into()
@@ -309,14 +309,14 @@ fn reconcile_class(caches: &Caches, key: &Key, now: &str) -> Option<Plan> {
                 "metadata": {"name": CLASS, "labels": {MANAGED_BY_LABEL: "kontiki"}},
                 "spec": {"controllerName": CONTROLLER_NAME},
             });
-            plan.act(Action::Create { resource, body });
+            plan.request(Action::Create { resource, body });
         }
         return Some(plan);
     };
     let class = entry.decode::<GatewayClass>().ok().filter(GatewayClass::is_built_in)?;
     let header = entry.object.header();
     if disabled && &*key.name == CLASS && header.label(MANAGED_BY_LABEL) == Some("kontiki") && !header.deleting {
-        plan.act(deletion(&resource, &entry, DISABLED));
+        plan.request(deletion(&resource, &entry, DISABLED));
         return Some(plan);
     }
     let old = ClassStatus::of(&class.status);
@@ -328,7 +328,7 @@ fn reconcile_class(caches: &Caches, key: &Key, now: &str) -> Option<Plan> {
     let features = supported_features(caches, &resource).filter(|_| !disabled).unwrap_or_default();
     if conditions != old.conditions().to_json() || features != old.supported_features().to_json() {
         let status = json!({"conditions": conditions, "supportedFeatures": features});
-        plan.act(status_patch(&resource, &class.metadata, &status));
+        plan.request(status_patch(&resource, &class.metadata, &status));
     }
     Some(plan)
 }
@@ -348,11 +348,15 @@ impl<T: DeserializeOwned> Objects<T> {
     }
 
     /// `statuses` has the new status of each object, where it changes.
-    fn patches(&self, metadata: fn(&T) -> &Metadata, statuses: impl Iterator<Item = Option<Value>>) -> Vec<Act> {
+    fn patches(
+        &self,
+        metadata: fn(&T) -> &Metadata,
+        statuses: impl Iterator<Item = Option<Value>>,
+    ) -> Vec<PlannedRequest> {
         let all = self.objects.iter().zip(&self.resources).zip(statuses);
-        let acts =
+        let requests =
             all.filter_map(|((object, resource), status)| Some(status_patch(resource, metadata(object), &status?)));
-        acts.take(STATUSES_PER_PLAN).collect()
+        requests.take(STATUSES_PER_PLAN).collect()
     }
 }
 
@@ -373,13 +377,13 @@ impl Objects<Route> {
         routes
     }
 
-    fn statuses(&self, parents: impl IntoIterator<Item = Option<Vec<Value>>>) -> Vec<Act> {
+    fn statuses(&self, parents: impl IntoIterator<Item = Option<Vec<Value>>>) -> Vec<PlannedRequest> {
         self.patches(|route| &route.metadata, parents.into_iter().map(|new| Some(json!({"parents": new?}))))
     }
 }
 
 impl Objects<BackendTlsPolicy> {
-    fn statuses(&self, ancestors: impl IntoIterator<Item = Option<Vec<Value>>>) -> Vec<Act> {
+    fn statuses(&self, ancestors: impl IntoIterator<Item = Option<Vec<Value>>>) -> Vec<PlannedRequest> {
         self.patches(|policy| &policy.metadata, ancestors.into_iter().map(|new| Some(json!({"ancestors": new?}))))
     }
 }
@@ -428,10 +432,10 @@ fn reconcile_listener_set(caches: &Caches, key: &Key, now: &str) -> Option<Plan>
     }
     let routes = Objects::naming(caches, &[term("ListenerSet", &key.namespace, &key.name)]);
     let own = Reference { kind: "ListenerSet", namespace: key.namespace.to_string(), name: key.name.to_string() };
-    let mut acts = routes.statuses(routes.objects.iter().map(|route| api::detached_from(route, own.clone())));
-    acts.extend(sets.patches(|set| &set.metadata, sets.objects.iter().map(|set| set.detached(now))));
+    let mut requests = routes.statuses(routes.objects.iter().map(|route| api::detached_from(route, own.clone())));
+    requests.extend(sets.patches(|set| &set.metadata, sets.objects.iter().map(|set| set.detached(now))));
     let mut plan = Plan::default();
-    plan.step(Pace::Together, acts);
+    plan.step(Concurrency::Together, requests);
     Some(plan)
 }
 
@@ -445,7 +449,7 @@ fn reconcile_gateway(context: &Context<'_>, key: &Key, now: &str) -> Option<Plan
     };
     let mut plan = Plan::default();
     if entry.object.header().deleting {
-        plan.step(Pace::Together, proxy.removal());
+        plan.step(Concurrency::Together, proxy.removal());
         return Some(detach(plan, key, &attached));
     }
 
@@ -459,16 +463,16 @@ fn reconcile_gateway(context: &Context<'_>, key: &Key, now: &str) -> Option<Plan
     let disabled = caches.is_disabled(Component::Gateway);
     let report = |why: &str| Vec::from_iter(unserved_status(&resource, &gateway, now, why).filter(|_| proxy.exists()));
     match &class {
-        Some(class) if !class.is_built_in() => plan.step(Pace::Together, proxy.removal()),
+        Some(class) if !class.is_built_in() => plan.step(Concurrency::Together, proxy.removal()),
         _ if disabled => {
-            plan.step(Pace::Together, report(DISABLED));
-            plan.step(Pace::Together, proxy.removal());
+            plan.step(Concurrency::Together, report(DISABLED));
+            plan.step(Concurrency::Together, proxy.removal());
         }
         Some(class) => return Some(serve(context, &proxy, (&resource, &gateway, class), &attached, now)),
         // The class is about to be created again, and the Gateway must not lose its address meanwhile.
         None if gateway.class() == CLASS => return None,
         None => {
-            plan.step(Pace::Together, report("the GatewayClass does not exist"));
+            plan.step(Concurrency::Together, report("the GatewayClass does not exist"));
             proxy.retire(&mut plan);
         }
     }
@@ -476,7 +480,7 @@ fn reconcile_gateway(context: &Context<'_>, key: &Key, now: &str) -> Option<Plan
 }
 
 /// The write that tells why a Gateway is no longer served, unless its status says so already.
-fn unserved_status(resource: &Resource, gateway: &Gateway, now: &str, why: &str) -> Option<Act> {
+fn unserved_status(resource: &Resource, gateway: &Gateway, now: &str, why: &str) -> Option<PlannedRequest> {
     let old = GatewayStatus::of(&gateway.status).conditions().to_json();
     let conditions = api::unserved_conditions(&old, gateway.metadata.generation, now, why);
     if conditions == old {
@@ -491,7 +495,10 @@ fn detach(mut plan: Plan, gateway: &Key, attached: &Attached) -> Plan {
     let Attached { routes, policies, .. } = attached;
     let parents = routes.objects.iter().map(|route| api::detached(route, &gateway.namespace, &gateway.name));
     let ancestors = policies.objects.iter().map(|policy| policy.detached(&gateway.namespace, &gateway.name));
-    plan.step(Pace::Together, routes.statuses(parents).into_iter().chain(policies.statuses(ancestors)).collect());
+    plan.step(
+        Concurrency::Together,
+        routes.statuses(parents).into_iter().chain(policies.statuses(ancestors)).collect(),
+    );
     plan
 }
 
@@ -523,19 +530,19 @@ fn serve(
             output = translate(&ProxyState { why_unavailable: Some(why), ..state });
         }
     }
-    let mut acts = routes.statuses(output.route_parents);
-    acts.extend(sets.patches(|set| &set.metadata, output.set_statuses.into_iter()));
-    acts.extend(policies.statuses(output.policy_ancestors));
+    let mut requests = routes.statuses(output.route_parents);
+    requests.extend(sets.patches(|set| &set.metadata, output.set_statuses.into_iter()));
+    requests.extend(policies.statuses(output.policy_ancestors));
     let [new, old] = [&output.status, &gateway.status]
         .map(GatewayStatus::of)
         .map(|it| [it.addresses(), it.attached_listener_sets(), *it.conditions(), *it.listeners()]);
     if new.into_iter().zip(old).any(|(new, old)| new != old && (old.is_set() || new.to_json() != json!([]))) {
         // Only an explicit null removes it.
         GatewayStatus::edit(&mut output.status).attached_listener_sets().make_json();
-        acts.push(status_patch(resource, &gateway.metadata, &output.status));
+        requests.push(status_patch(resource, &gateway.metadata, &output.status));
     }
-    if !acts.is_empty() {
-        plan.steps.push(Step { acts, pace: Pace::Together, always: true });
+    if !requests.is_empty() {
+        plan.steps.push(Step { requests, concurrency: Concurrency::Together, always: true });
     }
     plan
 }

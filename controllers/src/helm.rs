@@ -16,7 +16,7 @@ use crate::framework::caches::resources::{
     SERVICE_ACCOUNTS,
 };
 use crate::framework::caches::{Cached, Caches, decode, mentions};
-use crate::framework::plan::{Act, Action, Plan, normal, warning};
+use crate::framework::plan::{Action, Plan, PlannedRequest, normal, warning};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch};
 use crate::meta::{self, at_revision, reference};
 
@@ -147,7 +147,7 @@ impl Chart {
     }
 
     /// Marks it as this controller's, with the place of its release; or, without one, removes the marks.
-    fn mark(&self, release: Option<&str>) -> Act {
+    fn mark(&self, release: Option<&str>) -> PlannedRequest {
         let others = self.metadata.finalizers.iter().flatten().map(String::as_str).filter(|it| *it != FINALIZER);
         let finalizers: Vec<&str> = others.chain(release.map(|_| FINALIZER)).collect();
         let manager = release.map(|_| MANAGER).or(self.annotation(MANAGED_BY).filter(|it| *it != MANAGER));
@@ -199,7 +199,7 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Plan {
     if is_left_alone(caches, &chart) {
         parts.remove(&mut plan);
         if chart.has_finalizer() {
-            plan.act(chart.mark(None));
+            plan.request(chart.mark(None));
         }
         return plan;
     }
@@ -224,7 +224,7 @@ fn advance(context: &Context<'_>, plan: &mut Plan, chart: &Chart, parts: &Parts<
     let is_marked =
         chart.has_finalizer() && chart.annotation(MANAGED_BY).is_some() && chart.annotation(RELEASE).is_some();
     if !is_marked {
-        plan.act(chart.mark(Some(&format!("{}/{}", run.namespace, run.driver))));
+        plan.request(chart.mark(Some(&format!("{}/{}", run.namespace, run.driver))));
         return None;
     }
     let retry = retries::of_chart(chart, run);
@@ -236,8 +236,8 @@ fn advance(context: &Context<'_>, plan: &mut Plan, chart: &Chart, parts: &Parts<
     }
     let Some(job) = parts.job(run.operation) else {
         parts.provide(plan, run);
-        let create = Act::from(Action::Create { resource: JOBS, body: job::manifest(parts, run, retry) });
-        plan.act(if parts.is_kept_from_masters() {
+        let create = PlannedRequest::from(Action::Create { resource: JOBS, body: job::manifest(parts, run, retry) });
+        plan.request(if parts.is_kept_from_masters() {
             let about = reference(&CHARTS.api_version(), "HelmChart", &chart.metadata);
             let message = "Any worker may run Helm as cluster-admin, since all nodes of the control plane have a taint of \
                            yours: remove it from one, or give the control plane's label to a worker that you trust";
@@ -260,7 +260,7 @@ fn advance(context: &Context<'_>, plan: &mut Plan, chart: &Chart, parts: &Parts<
         Progress::Complete if run.operation == Operation::Delete => {
             let about = reference(&CHARTS.api_version(), "HelmChart", &chart.metadata);
             parts.withdraw(plan);
-            plan.act(chart.mark(None).say(normal(&about, "Uninstalled", "Helm has uninstalled the release")));
+            plan.request(chart.mark(None).say(normal(&about, "Uninstalled", "Helm has uninstalled the release")));
             None
         }
         Progress::Complete => {

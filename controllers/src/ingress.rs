@@ -27,7 +27,7 @@ use crate::framework::caches::resources::{
     ROLE_BINDINGS, ROLES, SECRETS, SERVICE_ACCOUNTS, SERVICES,
 };
 use crate::framework::caches::{Cached, Caches};
-use crate::framework::plan::{Act, Action, Pace, Plan, warning};
+use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest, warning};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch};
 use crate::meta::{Strings, at_revision, fnv1a};
 
@@ -181,9 +181,9 @@ fn reconcile_proxies(context: &Context<'_>, classes: &Classes) -> Plan {
     let is_idle = ingresses.is_empty() && table.is_none() && !is_edited && classes.separate().next().is_none();
     if is_idle || caches.is_disabled(Component::Ingress) {
         let separate = classes.separate().flat_map(|class| Proxy { caches, key: class.proxy() }.removal());
-        plan.step(Pace::Together, shared.removal().into_iter().chain(separate).collect());
+        plan.step(Concurrency::Together, shared.removal().into_iter().chain(separate).collect());
         let Writes { before_table, after_table } = record.update(&Claims::default());
-        plan.step(Pace::Together, before_table.into_iter().chain(after_table).collect());
+        plan.step(Concurrency::Together, before_table.into_iter().chain(after_table).collect());
         return plan;
     }
     let cluster = CachedCluster::new(caches);
@@ -193,13 +193,13 @@ fn reconcile_proxies(context: &Context<'_>, classes: &Classes) -> Plan {
     let translation = translate(&shared.key);
     let complaint =
         newest(ingresses.iter()).map(|about| warning(&about, "ProxyFailed", "The claims of hosts cannot be stored: "));
-    let complain = |act: Act| {
+    let complain = |request: PlannedRequest| {
         // It may conflict with the write of that claim's status, and is then simply repeated.
-        let may_conflict = matches!(&act.action, Action::Patch { resource, .. } if *resource == HOST_CLAIMS);
-        Act { on_failure: complaint.clone().filter(|_| !may_conflict), ..act }
+        let may_conflict = matches!(&request.action, Action::Patch { resource, .. } if *resource == HOST_CLAIMS);
+        PlannedRequest { on_failure: complaint.clone().filter(|_| !may_conflict), ..request }
     };
     let Writes { before_table, after_table } = record.update(&translation.claims);
-    plan.step(Pace::SlowStart, before_table.into_iter().map(complain).collect());
+    plan.step(Concurrency::SlowStart, before_table.into_iter().map(complain).collect());
     if translation.claims.has_releases() {
         plan.wake(RELEASE_PERIOD);
     }
@@ -207,14 +207,14 @@ fn reconcile_proxies(context: &Context<'_>, classes: &Classes) -> Plan {
     if user.is_some() || table.is_some() || is_edited {
         serve(&mut plan, context, &spec(classes, None), translation, user.as_ref());
     } else {
-        plan.step(Pace::Together, shared.removal());
+        plan.step(Concurrency::Together, shared.removal());
     }
     // Once the table is empty, its age is the time for which the proxy has been unused.
     if let Some(table) = table.filter(|_| user.is_none() && !is_edited && plan.steps.is_empty()) {
         let unused = context.instant.saturating_duration_since(table.received);
         match UNUSED_FOR.checked_sub(unused).filter(|left| !left.is_zero()) {
             Some(left) => plan.wake(left),
-            None => plan.step(Pace::Together, shared.removal()),
+            None => plan.step(Concurrency::Together, shared.removal()),
         }
     }
     for class in classes.separate() {
@@ -222,7 +222,7 @@ fn reconcile_proxies(context: &Context<'_>, classes: &Classes) -> Plan {
         let user = newest(ingresses.iter().filter(|it| is_at(&spec.key, it)));
         serve(&mut plan, context, &spec, translate(&spec.key), user.as_ref());
     }
-    plan.step(Pace::SlowStart, after_table.into_iter().map(complain).collect());
+    plan.step(Concurrency::SlowStart, after_table.into_iter().map(complain).collect());
     plan
 }
 
@@ -290,7 +290,12 @@ fn report(plan: &mut Plan, context: &Context<'_>, proxy: &Proxy<'_>, warnings: &
     let new = hashes.join(" ");
     if new != old {
         let patch = json!({"metadata": {"annotations": {REPORTED: new}}});
-        plan.act(Action::Patch { resource: SECRETS, key: proxy.secret_key(Kind::Routes, 0), subresource: "", patch });
+        plan.request(Action::Patch {
+            resource: SECRETS,
+            key: proxy.secret_key(Kind::Routes, 0),
+            subresource: "",
+            patch,
+        });
     }
     if !warnings.is_empty() {
         plan.wake(Duration::from_secs(REPORT_PERIOD_SECONDS - seconds % REPORT_PERIOD_SECONDS));
@@ -326,7 +331,7 @@ fn reconcile_status(caches: &Caches, classes: &Classes, key: &Key) -> Option<Pla
     if present.to_json() != wanted && !(wanted.is_null() && present.is_empty()) {
         let patch = json!({"status": {"loadBalancer": {"ingress": wanted}}});
         let patch = at_revision(patch, ingress.metadata.resource_version.as_deref());
-        plan.act(Action::Patch { resource: INGRESSES, key: key.clone(), subresource: "status", patch });
+        plan.request(Action::Patch { resource: INGRESSES, key: key.clone(), subresource: "status", patch });
     }
     Some(plan)
 }

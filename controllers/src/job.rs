@@ -16,7 +16,7 @@ use serde_json::json;
 
 use crate::framework::caches::resources::{JOBS, PODS};
 use crate::framework::caches::{Cached, decode};
-use crate::framework::plan::{Act, Pace, Plan};
+use crate::framework::plan::{Concurrency, Plan, PlannedRequest};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, controller_of, itself};
 use crate::shared::pod_control::{Claim, Owner, patch_metadata, reassign, wake_adopters};
 use crate::shared::wall_clock;
@@ -107,11 +107,11 @@ fn advance(plan: &mut Plan, facts: &Facts<'_>) {
         plan.wake_after = moves.wait.into_iter().chain(facts.deadline()).min();
     }
     let untrack = tracking.removals.iter().chain(&moves.delete).map(|pod| untrack(pod)).collect();
-    plan.step(Pace::Together, untrack);
+    plan.step(Concurrency::Together, untrack);
     let owner = owner(facts.job);
     let deletions = moves.abort.iter().chain(&moves.delete).map(|pod| owner.delete(&pod.view)).collect();
-    plan.step(Pace::Together, deletions);
-    plan.step(Pace::SlowStart, manage::creations(facts, &moves));
+    plan.step(Concurrency::Together, deletions);
+    plan.step(Concurrency::SlowStart, manage::creations(facts, &moves));
 }
 
 fn owner(job: &Job) -> Owner<'_> {
@@ -119,7 +119,7 @@ fn owner(job: &Job) -> Owner<'_> {
 }
 
 /// The pods that are its own, and the patches that make or unmake others so.
-fn claim<'a>(view: &View<'a>, spec: &JobSpec) -> (Vec<&'a JobPod<'a>>, Vec<Act>) {
+fn claim<'a>(view: &View<'a>, spec: &JobSpec) -> (Vec<&'a JobPod<'a>>, Vec<PlannedRequest>) {
     let (mut owned, mut claims) = (Vec::new(), Vec::new());
     let Some(selector) = spec.selector.as_ref().and_then(label_selector) else { return (owned, claims) };
     let owner = owner(view.job);
@@ -145,7 +145,7 @@ fn claim<'a>(view: &View<'a>, spec: &JobSpec) -> (Vec<&'a JobPod<'a>>, Vec<Act>)
 }
 
 /// Lets a pod go that is counted, or need not be.
-fn untrack(pod: &JobPod<'_>) -> Act {
+fn untrack(pod: &JobPod<'_>) -> PlannedRequest {
     patch_metadata(pod.view.object, json!({"finalizers": pod.other_finalizers()})).into()
 }
 

@@ -19,7 +19,7 @@ use crate::endpoint_slice::SERVICE_NAME;
 use crate::framework::caches::load_balancers::{BALANCED, NODE_ADDRESS, node_terms};
 use crate::framework::caches::resources::{ENDPOINT_SLICES, NODES, SERVICES};
 use crate::framework::caches::{Caches, decode, mentions};
-use crate::framework::plan::{Act, Action, Pace, Plan, normal, warning};
+use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest, normal, warning};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch};
 use crate::meta;
 
@@ -70,7 +70,7 @@ fn reconcile(context: &Context<'_>) -> Plan {
     let mut services: Vec<Service> = entries.iter().filter_map(|entry| decode(&SERVICES, entry)).collect();
     services.sort_by_cached_key(|it| (it.metadata.creation_timestamp.as_ref().map(|time| time.0), key(it)));
     let (own, others): (Vec<&Service>, Vec<&Service>) = services.iter().partition(|it| !is_disabled && is_ours(it));
-    let mut acts: Vec<Act> = others.iter().copied().filter_map(withdraw).collect();
+    let mut requests: Vec<PlannedRequest> = others.iter().copied().filter_map(withdraw).collect();
     // A leader that was started without the pool must not take addresses away.
     let (pooled, at_nodes): (Vec<&Service>, Vec<&Service>) =
         own.into_iter().partition(|it| !options.pool.is_empty() || status::reason(it) == POOL_ADDRESS);
@@ -82,9 +82,9 @@ fn reconcile(context: &Context<'_>) -> Plan {
         outcomes.extend(node_addresses::assign(&at_nodes, caches, &options.master_ports));
     }
     let decided = pooled.into_iter().chain(at_nodes).zip(outcomes);
-    acts.extend(decided.filter_map(|(service, outcome)| publish(service, outcome, context.now)));
+    requests.extend(decided.filter_map(|(service, outcome)| publish(service, outcome, context.now)));
     let mut plan = Plan::default();
-    plan.step(Pace::Together, acts);
+    plan.step(Concurrency::Together, requests);
     plan
 }
 
@@ -129,7 +129,7 @@ fn endpoints(caches: &Caches, service: &Key) -> Vec<Endpoint> {
 }
 
 /// The write that brings the status to `outcome`, if it differs.
-fn publish(service: &Service, outcome: Outcome, now: Timestamp) -> Option<Act> {
+fn publish(service: &Service, outcome: Outcome, now: Timestamp) -> Option<PlannedRequest> {
     let Outcome { ingress, reason, message, is_lacking } = outcome;
     let ignored = annotations::not_honoured(service);
     let message = ignored.iter().fold(message, |message, sentence| format!("{message}. {sentence}"));
@@ -142,13 +142,13 @@ fn publish(service: &Service, outcome: Outcome, now: Timestamp) -> Option<Act> {
         former.map_or(now, |condition| condition.last_transition_time.0).strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
     let condition =
         json!({"type": CONDITION, "status": truth, "reason": reason, "message": message, "lastTransitionTime": since});
-    let act = Act::from(write_status(service, &ingress, Some(condition)));
+    let request = PlannedRequest::from(write_status(service, &ingress, Some(condition)));
     if former.is_some_and(|condition| condition.message == message) {
         // Only the nodes have changed.
-        return Some(act);
+        return Some(request);
     }
     let about = meta::reference("v1", "Service", &service.metadata);
-    Some(act.say(match (is_lacking, ignored.is_empty()) {
+    Some(request.say(match (is_lacking, ignored.is_empty()) {
         (true, _) => warning(&about, reason, message),
         (false, false) => warning(&about, "AnnotationNotHonoured", message),
         (false, true) => normal(&about, reason, message),
@@ -156,7 +156,7 @@ fn publish(service: &Service, outcome: Outcome, now: Timestamp) -> Option<Act> {
 }
 
 /// Removes what this controller has written from a Service that is no longer its own.
-fn withdraw(service: &Service) -> Option<Act> {
+fn withdraw(service: &Service) -> Option<PlannedRequest> {
     status::condition(service).map(|_| write_status(service, &[], None).into())
 }
 

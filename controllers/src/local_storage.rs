@@ -45,7 +45,7 @@ use crate::framework::caches::resources::{
     VOLUME_SNAPSHOT_CONTENTS, VOLUME_SNAPSHOTS,
 };
 use crate::framework::caches::{self, Caches, mentions};
-use crate::framework::plan::{Act, Pace, Plan, key_of};
+use crate::framework::plan::{Concurrency, Plan, PlannedRequest, key_of};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch};
 use crate::shared::storage_objects::{about, annotation, bytes, delete, is_block, json_of, patch, size};
 use crate::shared::storage_tasks::{self, Deletions, LOCAL_OWNER, is_reporting, report_of, reporting_nodes};
@@ -104,7 +104,7 @@ struct NodePlan<'a> {
     turns: Turns,
     now: Timestamp,
     /// These do not depend on each other.
-    acts: Vec<Act>,
+    requests: Vec<PlannedRequest>,
     plan: Plan,
 }
 
@@ -139,8 +139,8 @@ impl NodePlan<'_> {
             }
         }
         // It comes first, because a plan ends where one namespace's writes are throttled.
-        self.acts.splice(0..0, storage_tasks::assign(self.caches, self.name, LOCAL_OWNER, &self.tasks));
-        self.acts.extend(storage_tasks::request_deletions(self.caches, self.name, &deletions));
+        self.requests.splice(0..0, storage_tasks::assign(self.caches, self.name, LOCAL_OWNER, &self.tasks));
+        self.requests.extend(storage_tasks::request_deletions(self.caches, self.name, &deletions));
     }
 }
 
@@ -151,10 +151,10 @@ fn reconcile_node(context: &Context<'_>, name: &str) -> Plan {
     let node = caches.get(&NODES, &Key::new("", name)).as_ref().map(json_of).unwrap_or_default();
     let report = report_of(caches, name);
     let (room, images) = report.as_ref().map_or((0, 0), |report| (report.available, report.images.len()));
-    let (tasks, now, acts, plan) = (BTreeMap::new(), context.now, Vec::new(), Plan::default());
+    let (tasks, now, requests, plan) = (BTreeMap::new(), context.now, Vec::new(), Plan::default());
     let turns = Turns::new(storage_tasks::given_tasks(caches, name, LOCAL_OWNER), report.as_ref());
     volumes.sort_by_cached_key(backups::last_ended);
-    let mut work = NodePlan { caches, name, node, report, room, images, tasks, turns, now, acts, plan };
+    let mut work = NodePlan { caches, name, node, report, room, images, tasks, turns, now, requests, plan };
     work.count_promises(&volumes);
     for claim in &claims {
         work.provision(claim);
@@ -172,7 +172,7 @@ fn reconcile_node(context: &Context<'_>, name: &str) -> Plan {
     if !work.node.is_null() {
         work.instruct(deletions);
     }
-    work.plan.step(Pace::Together, work.acts);
+    work.plan.step(Concurrency::Together, work.requests);
     work.plan
 }
 

@@ -15,7 +15,7 @@ use serde_json::json;
 use crate::framework::caches::AggregatedApi;
 use crate::framework::caches::resources::{EVENTS, NAMESPACES, PODS};
 use crate::framework::plan::merge_diff::{json as to_json, merge_diff};
-use crate::framework::plan::{Act, Action, Confirm, Pace, Plan};
+use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest, Precondition};
 use crate::framework::{Context, Controller, Failure, Item, Occurrence, Watch, itself};
 
 const FINALIZER: &str = "kubernetes";
@@ -86,20 +86,30 @@ fn reconcile_with(view: &View<'_>, aggregated: &[AggregatedApi], last_failure: O
     let due = view.contents.iter().filter(|content| content.untouched > 0 && (!has_pods || content.resource == PODS));
     let uid = metadata.uid.clone().unwrap_or_default();
     let delete_all = |resource: &Resource| {
-        Act::from(Action::DeleteAll { resource: resource.clone(), namespace: name.clone(), uid: uid.clone() })
+        PlannedRequest::from(Action::DeleteAll {
+            resource: resource.clone(),
+            namespace: name.clone(),
+            uid: uid.clone(),
+        })
     };
-    plan.step(Pace::Together, due.map(|content| &content.resource).filter(is_available).map(delete_all).collect());
+    plan.step(
+        Concurrency::Together,
+        due.map(|content| &content.resource).filter(is_available).map(delete_all).collect(),
+    );
     if !view.contents.is_empty() || !blocking.is_empty() {
         return plan;
     }
     let available = Vec::from_iter(view.resources.iter().filter(is_available));
     // Events have no cache, and an aggregated resource may have none.
     let uncached = available.iter().copied().filter(|resource| **resource == EVENTS || api_of(resource).is_some());
-    plan.step(Pace::Together, uncached.map(delete_all).collect());
+    plan.step(Concurrency::Together, uncached.map(delete_all).collect());
     let empty = |resource: &Resource| {
-        Act::from(Action::Confirm(Confirm::Empty { resource: resource.clone(), namespace: name.clone() }))
+        PlannedRequest::from(Action::Confirm(Precondition::Empty {
+            resource: resource.clone(),
+            namespace: name.clone(),
+        }))
     };
-    plan.step(Pace::Together, available.into_iter().map(empty).collect());
+    plan.step(Concurrency::Together, available.into_iter().map(empty).collect());
     finalize(&mut plan, view.namespace, name);
     plan
 }
@@ -135,7 +145,7 @@ fn finalize(plan: &mut Plan, namespace: &Namespace, name: String) {
     body.spec.get_or_insert_default().finalizers = Some(rest);
     // Its status was just patched: the revision read is not the current one, and the uid is condition enough.
     body.metadata.resource_version = None;
-    plan.act(Action::Put {
+    plan.request(Action::Put {
         resource: NAMESPACES,
         key: Key::new("", name),
         subresource: "finalize",
@@ -165,7 +175,12 @@ fn report(plan: &mut Plan, view: &View<'_>, name: &str, findings: Findings) {
     }
     if let Some(patch) = merge_diff(&before, &to_json(&status)) {
         let key = Key::new("", name);
-        plan.act(Action::Patch { resource: NAMESPACES, key, subresource: "status", patch: json!({"status": patch}) });
+        plan.request(Action::Patch {
+            resource: NAMESPACES,
+            key,
+            subresource: "status",
+            patch: json!({"status": patch}),
+        });
     }
 }
 

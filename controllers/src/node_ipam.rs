@@ -50,7 +50,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
     let values: Vec<String> = parts.iter().map(Cidr::to_string).collect();
     let key = Key::new("", view.node.metadata.name.clone().unwrap_or_default());
     let patch = json!({"spec": {"podCIDR": values.first(), "podCIDRs": values}});
-    plan.act(Action::Patch { resource: NODES, key, subresource: "", patch });
+    plan.request(Action::Patch { resource: NODES, key, subresource: "", patch });
     plan
 }
 

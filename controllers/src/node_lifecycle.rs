@@ -1,7 +1,7 @@
 //! The node lifecycle controller: detects lost nodes, taints them and evicts their pods.
 //!
 //! What may be done to a silent node depends on how much is known (docs/explanation/unreachable-nodes.md). A suspected one only gets
-//! no new pods. A verdict (`standing.rs`) makes it `Unknown`, and lets its pods be evicted if that helps them (`mobility.rs`). The node
+//! no new pods. A verdict (`liveness.rs`) makes it `Unknown`, and lets its pods be evicted if that helps them (`mobility.rs`). The node
 //! cannot confirm that they have ended, so they stay Terminating until there is evidence, such as an expired fence (`fence.rs`).
 //!
 //! Conditions and NoSchedule taints are decided per node, and NoExecute taints for all nodes together (`disruption.rs`).
@@ -27,14 +27,14 @@ use kontiki_api::{
     heartbeat,
     node_loss::{LOST_ANNOTATION, MISSED_ANNOTATION},
 };
+use liveness::{Judgement, NodeLiveness, last_heard, silent_for};
 use mobility::Mobility;
-use standing::{Judgement, Standing, last_heard, silent_for};
 
 mod disruption;
 mod eviction;
 mod fence;
+mod liveness;
 mod mobility;
-mod standing;
 mod taints;
 
 /// The name in the item that stands for all nodes together; no node has it.
@@ -95,35 +95,35 @@ fn decide(view: &View<'_>, judgement: &Judgement, why_silent: &str, mobility: &d
         plan.wake(delay);
     }
 
-    let standing = &judgement.standing;
-    if let Standing::Lost(_) = standing
+    let liveness = &judgement.liveness;
+    if let NodeLiveness::Lost(_) = liveness
         && let Some(conditions) = unknown_conditions(view, why_silent)
     {
         lose(&mut plan, view, &conditions);
         // Operators react to the Node's change, and should find its pods unready by then.
-        eviction::plan(&mut plan, view, standing, mobility);
-    } else if let Some(changes) = node_changes(view, standing) {
-        plan.act(patch(view.node, changes, ""));
+        eviction::plan(&mut plan, view, liveness, mobility);
+    } else if let Some(changes) = node_changes(view, liveness) {
+        plan.request(patch(view.node, changes, ""));
     } else {
-        eviction::plan(&mut plan, view, standing, mobility);
+        eviction::plan(&mut plan, view, liveness, mobility);
     }
     plan
 }
 
 /// The patch that gives the node its taints, and publishes a confirmed verdict to the agents. `None` if nothing changes.
-fn node_changes(view: &View<'_>, standing: &Standing) -> Option<serde_json::Value> {
+fn node_changes(view: &View<'_>, liveness: &NodeLiveness) -> Option<serde_json::Value> {
     let was_lost = annotation(&view.node.metadata, LOST_ANNOTATION).is_some();
-    let is_lost = match standing {
-        Standing::Lost(verdict) => verdict.is_confirmed(),
+    let is_lost = match liveness {
+        NodeLiveness::Lost(verdict) => verdict.is_confirmed(),
         // A previous leader's verdict stands until the agent corrects its status.
-        Standing::Renewing | Standing::Suspected => was_lost && readiness(view.node) == "Unknown",
+        NodeLiveness::Renewing | NodeLiveness::Suspected => was_lost && readiness(view.node) == "Unknown",
     };
 
     let mut changes = serde_json::Map::new();
     if is_lost != was_lost {
         changes.insert("metadata".to_owned(), json!({"annotations": {LOST_ANNOTATION: is_lost.then_some("true")}}));
     }
-    if let Some(taints) = taints::wanted(view.node, standing, view.now) {
+    if let Some(taints) = taints::wanted(view.node, liveness, view.now) {
         changes.insert("spec".to_owned(), json!({"taints": taints}));
     }
     (!changes.is_empty()).then(|| changes.into())
@@ -156,7 +156,7 @@ fn unknown_conditions(view: &View<'_>, message: &str) -> Option<Vec<NodeConditio
 }
 
 fn lose(plan: &mut Plan, view: &View<'_>, conditions: &[NodeCondition]) {
-    plan.act(patch(view.node, json!({"status": {"conditions": to_json(&conditions)}}), "status"));
+    plan.request(patch(view.node, json!({"status": {"conditions": to_json(&conditions)}}), "status"));
     let name = view.node.metadata.name.as_deref().unwrap_or_default();
     let mut about = meta::reference("v1", "Node", &view.node.metadata);
     // Events of nodes are looked up by name in place of the uid, as the agent writes them.
@@ -174,12 +174,12 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let caches = context.caches;
     let entry = caches.get(&NODES, &item.key)?;
     let node: Node = decode(&NODES, &entry)?;
-    let judgement = standing::judge(context, &entry, &node);
-    let has_lapsed = !matches!(judgement.standing, Standing::Renewing);
+    let judgement = liveness::judge(context, &entry, &node);
+    let has_lapsed = !matches!(judgement.liveness, NodeLiveness::Renewing);
 
-    let pods = match judgement.standing {
-        Standing::Renewing if is_well(&node) => Vec::new(),
-        Standing::Suspected if is_well(&node) => {
+    let pods = match judgement.liveness {
+        NodeLiveness::Renewing if is_well(&node) => Vec::new(),
+        NodeLiveness::Suspected if is_well(&node) => {
             pods_on(context, &item.key.name, |pod| mentions(pod, kontiki_api::fence::ANNOTATION))
         }
         _ => pods_on(context, &item.key.name, |_| true),
@@ -206,7 +206,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let mut plan = decide(&view, &judgement, why_silent, &mobility);
 
     if has_lapsed
-        && let Some(entry) = standing::lease_of(context, &item.key.name)
+        && let Some(entry) = liveness::lease_of(context, &item.key.name)
         && let Some(lease) = decode(&LEASES, &entry)
     {
         let view = fence::View {

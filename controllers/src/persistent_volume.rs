@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use crate::framework::caches::decode;
 use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, STORAGE_CLASSES};
 use crate::framework::caches::storage::{claim_of, volume_of};
-use crate::framework::plan::{Act, Action, Pace, Plan};
+use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
 use crate::meta::at_revision;
 
@@ -63,12 +63,12 @@ fn hand_out(context: &Context<'_>, class: &str) -> Plan {
     let mut claims: Vec<_> =
         pending.map(|object| (Claim::new(&object), object.metadata.creation_timestamp.map(|time| time.0))).collect();
     claims.sort_by_key(|(claim, created)| (*created, claim.revision));
-    let mut acts = Vec::new();
+    let mut requests = Vec::new();
     for (claim, _) in claims {
         if binding::reserved_for(context, &claim).is_none()
             && let Some(volume) = pool.take(&claim)
         {
-            acts.push(Act::from(binding::reserve(
+            requests.push(PlannedRequest::from(binding::reserve(
                 context,
                 &volume.object.header().name,
                 volume.object.revision(),
@@ -76,7 +76,7 @@ fn hand_out(context: &Context<'_>, class: &str) -> Plan {
             )));
         }
     }
-    plan.step(Pace::Together, acts);
+    plan.step(Concurrency::Together, requests);
     plan
 }
 

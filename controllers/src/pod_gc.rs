@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::framework::caches::resources::{NODES, PODS};
 use crate::framework::caches::{Cached, Digest, decode, mentions};
-use crate::framework::plan::{Act, Action, Confirm, Pace, Plan};
+use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest, Precondition};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch};
 use crate::node_health;
 use crate::pod_digest::condition;
@@ -61,10 +61,10 @@ pub fn reconcile(view: &View<'_>) -> Plan {
     } else if view.node_exists {
         return plan;
     } else {
-        let gone = Confirm::Absent { resource: NODES, key: Key::new("", &**node), uid: None };
-        plan.step(Pace::Together, vec![Act::from(Action::Confirm(gone))]);
+        let gone = Precondition::Absent { resource: NODES, key: Key::new("", &**node), uid: None };
+        plan.step(Concurrency::Together, vec![PlannedRequest::from(Action::Confirm(gone))]);
     }
-    plan.act(terminated::delete(&view.pod, "it has no node"));
+    plan.request(terminated::delete(&view.pod, "it has no node"));
     plan
 }
 
@@ -97,7 +97,7 @@ fn unmark(context: &Context<'_>, entry: &Cached) -> Option<Plan> {
     conditions.remove(conditions.iter().position(|condition| condition.reason.as_deref() == Some(BY_TAINT))?);
     let mut plan = Plan::default();
     match STALE_AFTER.saturating_sub(context.instant.saturating_duration_since(entry.received)) {
-        Duration::ZERO => plan.act(forced_deletion::patch_status(&pod, &json!({"conditions": conditions}))),
+        Duration::ZERO => plan.request(forced_deletion::patch_status(&pod, &json!({"conditions": conditions}))),
         left => plan.wake(left),
     }
     Some(plan)
@@ -106,8 +106,11 @@ fn unmark(context: &Context<'_>, entry: &Cached) -> Option<Plan> {
 fn remove(pod: &Pod, evidence: &Evidence) -> Plan {
     let mut plan = Plan::default();
     if !forced_deletion::is_removed(pod) {
-        plan.step(Pace::Together, forced_deletion::fail(pod, json!({})).into_iter().map(Act::from).collect());
-        plan.act(delete_now(pod, evidence));
+        plan.step(
+            Concurrency::Together,
+            forced_deletion::fail(pod, json!({})).into_iter().map(PlannedRequest::from).collect(),
+        );
+        plan.request(delete_now(pod, evidence));
     }
     plan
 }
@@ -144,8 +147,8 @@ fn remove_orphan(context: &Context<'_>, pod: &Pod, node: &str) -> Plan {
     let mut plan = Plan::default();
     let evidence = Evidence::of_deleted_node(&mut plan, node);
     let failure = forced_deletion::fail(pod, disrupted(pod, REASON, NODE_GONE, context.now));
-    plan.step(Pace::Together, failure.into_iter().map(Act::from).collect());
-    plan.act(delete_now(pod, &evidence));
+    plan.step(Concurrency::Together, failure.into_iter().map(PlannedRequest::from).collect());
+    plan.request(delete_now(pod, &evidence));
     plan
 }
 
@@ -156,9 +159,9 @@ fn await_stop(context: &Context<'_>, pod: &Pod, entry: &Cached, node: &str, wait
     let target = pod.status.as_ref().and_then(|status| condition(status, DISRUPTION_TARGET));
     let is_marked = target.is_some_and(|target| target.reason.as_deref() == Some(REASON));
     if !is_marked || pod.metadata.deletion_timestamp.is_none() {
-        plan.act(Action::Confirm(Confirm::Absent { resource: NODES, key: Key::new("", node), uid: None }));
-        plan.act(forced_deletion::patch_status(pod, &disrupted(pod, REASON, NODE_GONE, context.now)));
-        plan.act(delete_gracefully(pod, "its Node has been deleted"));
+        plan.request(Action::Confirm(Precondition::Absent { resource: NODES, key: Key::new("", node), uid: None }));
+        plan.request(forced_deletion::patch_status(pod, &disrupted(pod, REASON, NODE_GONE, context.now)));
+        plan.request(delete_gracefully(pod, "its Node has been deleted"));
         return plan;
     }
 

@@ -18,7 +18,7 @@ use crate::framework::caches::load_balancers::BALANCED;
 use crate::framework::caches::resources::{DAEMON_SETS, DEPLOYMENTS, NODES, SERVICES};
 use crate::framework::caches::{Cached, Caches};
 use crate::framework::plan::merge_diff::merge_diff;
-use crate::framework::plan::{Act, Action, Plan, warning};
+use crate::framework::plan::{Action, Plan, PlannedRequest, warning};
 use crate::framework::{Controller, Item, Occurrence, Watch};
 use crate::ingress::manifests::PROXY_LABEL;
 use crate::ingress::proxy::deletion;
@@ -103,10 +103,10 @@ fn reconcile(caches: &Caches, key: &Key) -> Option<Plan> {
         plan.wake(REPORT_PERIOD);
     }
     if is_needed && obstacle.is_none() {
-        let act = Act::from(write(key, manifest(key, &deployment), present.as_ref())?);
-        plan.act(act.complain(warning(&about, REASON, "The DaemonSet cannot be written: ")));
+        let request = PlannedRequest::from(write(key, manifest(key, &deployment), present.as_ref())?);
+        plan.request(request.complain(warning(&about, REASON, "The DaemonSet cannot be written: ")));
     } else if let Some(own) = present.filter(|it| is_of_proxy(it) && !it.object.header().deleting) {
-        plan.act(deletion(&DAEMON_SETS, &own, "its proxy does not run on every node"));
+        plan.request(deletion(&DAEMON_SETS, &own, "its proxy does not run on every node"));
     }
     Some(plan)
 }

@@ -26,7 +26,7 @@ pub static CONTROLLER: Controller = Controller {
     reconcile: |context, item| {
         let mut plan = protect(&PROTECTION, context, item);
         if let Some(update) = unused::update(context, &item.key) {
-            plan.act(update);
+            plan.request(update);
         }
         plan
     },

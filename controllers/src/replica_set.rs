@@ -16,7 +16,7 @@ use serde_json::json;
 
 use crate::framework::caches::resources::{PODS, REPLICA_SETS};
 use crate::framework::caches::{Cached, Caches, decode};
-use crate::framework::plan::{Act, Action, Burst, Pace, Plan};
+use crate::framework::plan::{Action, Burst, Concurrency, Plan, PlannedRequest};
 use crate::framework::{Context, Controller, Failure, Item, Occurrence, Watch, controller_of, itself};
 use crate::meta::{self, Names};
 use crate::pod_digest::PodDigest;
@@ -105,7 +105,7 @@ fn reconcile_as(kind: &Kind, view: &View<'_>, pause: Option<Duration>) -> Plan {
 }
 
 /// The pods that are its own from now on, and the patches that make them so.
-fn claim<'a>(owner: Owner<'_>, view: &View<'a>, selector: &LabelSelector) -> (Vec<PodView<'a>>, Vec<Act>) {
+fn claim<'a>(owner: Owner<'_>, view: &View<'a>, selector: &LabelSelector) -> (Vec<PodView<'a>>, Vec<PlannedRequest>) {
     let (mut owned, mut claims) = (Vec::new(), Vec::new());
     for pod in view.pods {
         match owner.claim(selector, pod.object) {
@@ -137,17 +137,17 @@ fn manage(plan: &mut Plan, owner: Owner<'_>, view: &View<'_>, active: &[PodView<
         let missing = (wanted - active.len()).min(BURST);
         let mut names = Names::new(view.seed);
         plan.step(
-            Pace::SlowStart,
+            Concurrency::SlowStart,
             Burst::default().take((0..missing).map(|_| create(owner, view.replica_set, &mut names))),
         );
     } else if active.len() > wanted {
         let surplus = (active.len() - wanted).min(BURST);
         let victims = ranking::first_to_go(active, view.related_nodes, view.now, surplus);
-        plan.step(Pace::Together, victims.iter().map(|pod| owner.delete(pod)).collect());
+        plan.step(Concurrency::Together, victims.iter().map(|pod| owner.delete(pod)).collect());
     }
 }
 
-fn create(owner: Owner<'_>, replica_set: &ReplicaSet, names: &mut Names) -> Act {
+fn create(owner: Owner<'_>, replica_set: &ReplicaSet, names: &mut Names) -> PlannedRequest {
     let base = format!("{}-", replica_set.metadata.name.as_deref().unwrap_or_default());
     let name = names.generate(&base);
     owner.create(&owner.pod(replica_set.spec.template.clone().unwrap_or_default(), base, name))

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::framework::caches::devices::{consumers, is_allocated, may_have_claims};
 use crate::framework::caches::resources::PODS;
 use crate::framework::caches::{Cached, Caches, Digest, decode};
-use crate::framework::plan::{Act, Action, Confirm, Deletion, Pace, Plan};
+use crate::framework::plan::{Action, Concurrency, Deletion, Plan, PlannedRequest, Precondition};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
 use crate::meta::at_revision;
 
@@ -68,30 +68,30 @@ fn reconcile(context: &Context<'_>, key: &Key) -> Option<Plan> {
             Some(_) => remaining.push(consumer),
             // The cache may not show a new pod yet.
             None => {
-                let gone = Confirm::Absent { resource: PODS, key: pod, uid: Some(consumer.uid.clone()) };
-                unknown.push(Act::from(Action::Confirm(gone)));
+                let gone = Precondition::Absent { resource: PODS, key: pod, uid: Some(consumer.uid.clone()) };
+                unknown.push(PlannedRequest::from(Action::Confirm(gone)));
             }
         }
     }
-    plan.step(Pace::Together, unknown);
+    plan.step(Concurrency::Together, unknown);
     let mut finalizers = claim.metadata.finalizers.clone().unwrap_or_default();
     let is_protected = finalizers.iter().any(|finalizer| finalizer == FINALIZER);
     let has_lost_some = remaining.len() < consumers(&claim).len();
     if remaining.is_empty() && is_protected && is_allocated(&claim) && (has_lost_some || header.deleting) {
-        plan.act(patch(
+        plan.request(patch(
             &entry,
             "status",
             json!({"status": {"allocation": null, "devices": null, "reservedFor": null}}),
         ));
     } else if has_lost_some {
-        plan.act(patch(&entry, "status", json!({"status": {"reservedFor": remaining}})));
+        plan.request(patch(&entry, "status", json!({"status": {"reservedFor": remaining}})));
     } else if remaining.is_empty() && !header.deleting && has_done_owner(context.caches, &entry) {
-        plan.act(Deletion::new(RESOURCE_CLAIMS, &*entry.object, "its pod has ended"));
+        plan.request(Deletion::new(RESOURCE_CLAIMS, &*entry.object, "its pod has ended"));
     } else if is_protected && !is_allocated(&claim) {
         let left = FINALIZER_GRACE.saturating_sub(context.instant.saturating_duration_since(entry.received));
         if header.deleting || left.is_zero() {
             finalizers.retain(|finalizer| finalizer != FINALIZER);
-            plan.act(patch(&entry, "", json!({"metadata": {"finalizers": finalizers}})));
+            plan.request(patch(&entry, "", json!({"metadata": {"finalizers": finalizers}})));
         } else {
             plan.wake(left);
         }

@@ -64,12 +64,12 @@ pub fn reconcile(view: &View<'_>) -> Plan {
                 data: Some(data),
                 ..ConfigMap::default()
             };
-            plan.act(Action::Create { resource: CONFIG_MAPS, body: to_json(&config_map) });
+            plan.request(Action::Create { resource: CONFIG_MAPS, body: to_json(&config_map) });
         }
         Some(present) if present.data.as_ref() != Some(&data) => {
             let patch = json!({"data": data});
             let key = Key::new(namespace, NAME);
-            plan.act(Action::Patch { resource: CONFIG_MAPS, key, subresource: "", patch });
+            plan.request(Action::Patch { resource: CONFIG_MAPS, key, subresource: "", patch });
         }
         Some(_) => {}
     }

@@ -46,7 +46,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
         },
         ..ServiceAccount::default()
     };
-    plan.act(Action::Create { resource: SERVICE_ACCOUNTS, body: to_json(&account) });
+    plan.request(Action::Create { resource: SERVICE_ACCOUNTS, body: to_json(&account) });
     plan
 }
 

@@ -13,7 +13,7 @@ use serde_json::json;
 
 use crate::framework::caches::resources::{SECRETS, SERVICE_ACCOUNTS};
 use crate::framework::caches::{Cached, decode};
-use crate::framework::plan::{Act, Action, Confirm, Deletion, Pace, Plan};
+use crate::framework::plan::{Action, Concurrency, Deletion, Plan, PlannedRequest, Precondition};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
 use crate::meta::at_revision;
 
@@ -53,13 +53,13 @@ pub fn reconcile(view: &View<'_>, item: &Item) -> Plan {
     let uid = annotation(view.secret, ACCOUNT_UID);
     let is_meant = |account: &&ServiceAccount| uid.is_none() || account.metadata.uid.as_deref() == uid;
     if let Some(account) = view.account.filter(is_meant) {
-        complete(view, account, item).into_iter().for_each(|patch| plan.act(patch));
+        complete(view, account, item).into_iter().for_each(|patch| plan.request(patch));
         return plan;
     }
     let account = Key::new(item.key.namespace.clone(), name);
     let uid = uid.map(str::to_owned);
-    plan.act(Action::Confirm(Confirm::Absent { resource: SERVICE_ACCOUNTS, key: account, uid }));
-    plan.act(Deletion::new(SECRETS, metadata, "its ServiceAccount is gone"));
+    plan.request(Action::Confirm(Precondition::Absent { resource: SERVICE_ACCOUNTS, key: account, uid }));
+    plan.request(Deletion::new(SECRETS, metadata, "its ServiceAccount is gone"));
     plan
 }
 
@@ -97,12 +97,12 @@ fn forget(accounts: &[ServiceAccount], secret: &Key) -> Plan {
         let rest: Vec<&ObjectReference> = named.iter().filter(|reference| !is_it(reference)).collect();
         let patch = at_revision(json!({ "secrets": rest }), account.metadata.resource_version.as_deref());
         let key = Key::new(secret.namespace.clone(), account.metadata.name.as_deref()?);
-        Some(Act::from(Action::Patch { resource: SERVICE_ACCOUNTS, key, subresource: "", patch }))
+        Some(PlannedRequest::from(Action::Patch { resource: SERVICE_ACCOUNTS, key, subresource: "", patch }))
     };
-    let patches: Vec<Act> = accounts.iter().filter_map(strike).collect();
+    let patches: Vec<PlannedRequest> = accounts.iter().filter_map(strike).collect();
     if !patches.is_empty() {
-        plan.act(Action::Confirm(Confirm::Absent { resource: SECRETS, key: secret.clone(), uid: None }));
-        plan.step(Pace::Together, patches);
+        plan.request(Action::Confirm(Precondition::Absent { resource: SECRETS, key: secret.clone(), uid: None }));
+        plan.step(Concurrency::Together, patches);
     }
     plan
 }

@@ -54,7 +54,7 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let status = match &object.metadata.deletion_timestamp {
         None if !is_kept => {
             finalizers.push(FINALIZER.to_owned());
-            plan.act(patch("", json!({ "metadata": { "finalizers": finalizers } })));
+            plan.request(patch("", json!({ "metadata": { "finalizers": finalizers } })));
             None
         }
         None => ready(context, &object, "True", "", "Kubernetes Service CIDR is ready"),
@@ -66,7 +66,7 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Option<Plan> {
                 Ok(left) if !left.is_zero() => plan.wake(left),
                 _ => {
                     finalizers.retain(|finalizer| finalizer != FINALIZER);
-                    plan.act(patch("", json!({ "metadata": { "finalizers": finalizers } })));
+                    plan.request(patch("", json!({ "metadata": { "finalizers": finalizers } })));
                 }
             }
             let message =
@@ -75,7 +75,7 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Option<Plan> {
         }
     };
     if let Some(status) = status {
-        plan.act(patch("status", status));
+        plan.request(patch("status", status));
     }
     Some(plan)
 }

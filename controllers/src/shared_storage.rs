@@ -87,7 +87,7 @@ fn reconcile(context: &Context<'_>, handle: &str) -> Plan {
     let mut nodes = BTreeMap::from_iter(caches.nodes_with_task(handle).into_iter().map(|node| (node, BTreeMap::new())));
     nodes.extend(assigned.map(|(node, task)| (node, [(storage_tasks::key(handle, &task), task)].into())));
     for (node, tasks) in &nodes {
-        storage_tasks::assign(caches, node, handle, tasks).into_iter().for_each(|act| plan.act(act));
+        storage_tasks::assign(caches, node, handle, tasks).into_iter().for_each(|request| plan.request(request));
     }
     plan
 }
@@ -201,7 +201,7 @@ impl Work<'_> {
                     let affinity = json!({"required": {"nodeSelectorTerms": self.allowed}});
                     PersistentVolume::edit(&mut body).spec().node_affinity().set_json(affinity);
                 }
-                self.plan.act(create_volume(claim, body));
+                self.plan.request(create_volume(claim, body));
             }
         }
     }
@@ -223,7 +223,7 @@ impl Work<'_> {
             let message = format!("The volume has {}", size.as_str().unwrap_or_default());
             let done = normal(&about(claim), "VolumeResizeSuccessful", message);
             let change = json!({"status": {"capacity": {"storage": size}}});
-            return self.plan.act(patch(PERSISTENT_VOLUME_CLAIMS, claim, "status", change).say(done));
+            return self.plan.request(patch(PERSISTENT_VOLUME_CLAIMS, claim, "status", change).say(done));
         }
         let raised = self.directory_of(volume).and_then(|directory| match directory.share.quota {
             true => self.run(Task::Provide(build!(ProvideTask { directory, bytes: bytes(request) }))),
@@ -231,7 +231,7 @@ impl Work<'_> {
         });
         match raised {
             Err(why) => self.warn(claim, "VolumeResizeFailed", why),
-            Ok(true) => self.plan.act(patch(
+            Ok(true) => self.plan.request(patch(
                 PERSISTENT_VOLUMES,
                 volume,
                 "",
@@ -256,9 +256,11 @@ impl Work<'_> {
                 self.warn(volume, "VolumeFailedDelete", format!("{why}. {other}"));
             }
             Ok(true) if !is_deleting(volume) => {
-                self.plan.act(delete(PERSISTENT_VOLUMES, volume, "its directory has been removed"))
+                self.plan.request(delete(PERSISTENT_VOLUMES, volume, "its directory has been removed"))
             }
-            Ok(true) => let_go(PERSISTENT_VOLUMES, volume, FINALIZER).into_iter().for_each(|act| self.plan.act(act)),
+            Ok(true) => {
+                let_go(PERSISTENT_VOLUMES, volume, FINALIZER).into_iter().for_each(|request| self.plan.request(request))
+            }
             Ok(false) => {}
         }
     }

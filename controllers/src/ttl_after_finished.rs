@@ -37,7 +37,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
         Ok(left) if !left.is_zero() => plan.wake(left),
         _ => {
             let deletion = Deletion::new(JOBS, metadata, "its ttlSecondsAfterFinished has passed");
-            plan.act(deletion.with_propagation(Propagation::Foreground));
+            plan.request(deletion.with_propagation(Propagation::Foreground));
         }
     }
     plan

@@ -15,7 +15,7 @@ use serde_json::{Map, Value, json};
 
 use crate::framework::caches::resources::{NODES, SECRETS};
 use crate::framework::caches::{Cached, Caches, decode, mentions};
-use crate::framework::plan::{Act, Action, Deletion};
+use crate::framework::plan::{Action, Deletion, PlannedRequest};
 
 /// Whether a Node has its report in an annotation.
 pub(crate) fn has_report(node: &Cached) -> bool {
@@ -52,7 +52,11 @@ pub(crate) fn tasks(caches: &Caches, node: &str) -> BTreeMap<String, Task> {
 }
 
 /// Adds the tasks that have a value to the Secret, and removes the others.
-pub(crate) fn change_tasks(caches: &Caches, node: &Cached, changes: BTreeMap<String, Option<&Task>>) -> Option<Act> {
+pub(crate) fn change_tasks(
+    caches: &Caches,
+    node: &Cached,
+    changes: BTreeMap<String, Option<&Task>>,
+) -> Option<PlannedRequest> {
     let header = node.object.header();
     let (name, key) = (secret_name(&header.name).filter(|_| !changes.is_empty())?, secret_key(&header.name));
     let entry = |task: &Task| json!(ByteString(encode(task).into_bytes()));
@@ -68,7 +72,7 @@ pub(crate) fn change_tasks(caches: &Caches, node: &Cached, changes: BTreeMap<Str
 
 /// Keeps the annotations by which the node learns of changes to its Secret, and of what to delete. Once the node has moved on
 /// and the Secret is empty, they and the Secret go.
-pub(crate) fn instruct(caches: &Caches, entry: &Cached, to_delete: &BTreeSet<String>) -> Option<Act> {
+pub(crate) fn instruct(caches: &Caches, entry: &Cached, to_delete: &BTreeSet<String>) -> Option<PlannedRequest> {
     let (node, key) = (decode::<Node>(&NODES, entry)?, secret_key(&entry.object.header().name));
     let secret = caches.typed::<Secret>(&SECRETS, &key).unwrap_or_default();
     let has_moved_on = caches.has_kontiki_api() && !has_report(entry);

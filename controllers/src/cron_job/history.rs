@@ -4,7 +4,7 @@ use k8s_openapi::api::batch::v1::Job;
 
 use super::{View, owner};
 use crate::framework::caches::resources::JOBS;
-use crate::framework::plan::{Act, Deletion, Pace, Plan, normal, warning};
+use crate::framework::plan::{Concurrency, Deletion, Plan, PlannedRequest, normal, warning};
 use crate::job::finished;
 use crate::shared::wall_clock;
 
@@ -26,15 +26,15 @@ pub(super) fn clean_up(plan: &mut Plan, view: &View<'_>) {
         let surplus = ended.len().saturating_sub(limit);
         let deletions =
             ended.into_iter().take(surplus).map(|job| delete(view, job, "it is beyond its CronJob's history limit"));
-        plan.step(Pace::Together, deletions.collect());
+        plan.step(Concurrency::Together, deletions.collect());
     }
 }
 
 /// Deletes a Job, and says so.
-pub(super) fn delete(view: &View<'_>, job: &Job, reason: &'static str) -> Act {
+pub(super) fn delete(view: &View<'_>, job: &Job, reason: &'static str) -> PlannedRequest {
     let about = owner(view.cron_job).about();
     let name = job.metadata.name.clone().unwrap_or_default();
-    Act::from(Deletion::new(JOBS, &job.metadata, reason).while_owned_as_observed())
+    PlannedRequest::from(Deletion::new(JOBS, &job.metadata, reason).while_owned_as_observed())
         .say(normal(&about, "SuccessfulDelete", format!("Deleted job {name}")))
         .complain(warning(&about, "FailedDelete", "Deleted job: "))
 }

@@ -11,7 +11,7 @@ use super::{View, owner};
 use crate::framework::caches::Cached;
 use crate::framework::caches::resources::{CONTROLLER_REVISIONS, DAEMON_SETS};
 use crate::framework::plan::merge_diff::json as to_json;
-use crate::framework::plan::{Act, Action, Deletion, Pace, Plan};
+use crate::framework::plan::{Action, Concurrency, Deletion, Plan, PlannedRequest};
 use crate::meta;
 use crate::shared::controller_revision::{self, normal, template};
 
@@ -58,7 +58,7 @@ pub(super) fn settle<'a>(plan: &mut Plan, view: &View<'a>, mut all: Vec<&'a Revi
         let patch = json!({"revision": newest + 1});
         let patch = meta::at_revision(patch, Some(&present.object.revision().to_string()));
         let key = Key::of(present.object);
-        plan.act(Action::Patch { resource: CONTROLLER_REVISIONS, key, subresource: "", patch });
+        plan.request(Action::Patch { resource: CONTROLLER_REVISIONS, key, subresource: "", patch });
         return None;
     }
     Some(History { all, present })
@@ -76,10 +76,10 @@ fn create(plan: &mut Plan, view: &View<'_>, number: i64) {
         let patch = json!({"status": {"collisionCount": collisions + 1}});
         let metadata = &view.daemon_set.metadata;
         let patch = meta::at_revision(patch, metadata.resource_version.as_deref());
-        plan.act(Action::Patch { resource: DAEMON_SETS, key: owner.key(), subresource: "status", patch });
+        plan.request(Action::Patch { resource: DAEMON_SETS, key: owner.key(), subresource: "status", patch });
         return;
     }
-    plan.act(Action::Create { resource: CONTROLLER_REVISIONS, body: to_json(&revision) });
+    plan.request(Action::Create { resource: CONTROLLER_REVISIONS, body: to_json(&revision) });
 }
 
 impl History<'_> {
@@ -99,7 +99,8 @@ impl History<'_> {
         let leaving = |revision: &Revision<'_>| revision.object.header().deleting;
         let going = old.into_iter().filter(|revision| !is_live(revision) && !leaving(revision)).take(surplus);
         let reason = "it is beyond its DaemonSet's revisionHistoryLimit";
-        let deletions = going.map(|revision| Act::from(Deletion::new(CONTROLLER_REVISIONS, revision.object, reason)));
-        plan.step(Pace::Together, deletions.collect());
+        let deletions =
+            going.map(|revision| PlannedRequest::from(Deletion::new(CONTROLLER_REVISIONS, revision.object, reason)));
+        plan.step(Concurrency::Together, deletions.collect());
     }
 }

@@ -7,7 +7,7 @@ use super::facts::Facts;
 use super::node::add_tolerations;
 use super::pods::{FAILURES, REVISION_HASH};
 use super::{Create, owner};
-use crate::framework::plan::{Act, Burst};
+use crate::framework::plan::{Burst, PlannedRequest};
 use crate::meta::Names;
 
 /// Annotation of a DaemonSet and label of its pods: how many templates there have been.
@@ -21,7 +21,7 @@ pub(super) fn spec(daemon_set: &DaemonSet) -> PodSpec {
     spec
 }
 
-pub(super) fn creations(facts: &Facts<'_>, creates: &[Create]) -> Vec<Act> {
+pub(super) fn creations(facts: &Facts<'_>, creates: &[Create]) -> Vec<PlannedRequest> {
     let mut names = Names::new(facts.seed);
     let owner = owner(facts.daemon_set);
     Burst::default().take(creates.iter().map(|create| owner.create(&pod(facts, create, &mut names))))

@@ -2,7 +2,7 @@
 
 use super::{Sets, View, actual, annotations, asked, by_creation};
 use crate::framework::caches::resources::REPLICA_SETS;
-use crate::framework::plan::{Act, Deletion, Pace, Plan};
+use crate::framework::plan::{Concurrency, Deletion, Plan, PlannedRequest};
 
 /// Deletes the oldest revisions beyond `spec.revisionHistoryLimit`, only empty ones.
 pub(super) fn clean_up(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>) {
@@ -16,6 +16,7 @@ pub(super) fn clean_up(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>) {
         actual(replica_set) == 0 && asked(replica_set) == 0 && replica_set.metadata.generation <= observed
     });
     let reason = "it is empty, and beyond its Deployment's revisionHistoryLimit";
-    let deletions = settled.map(|replica_set| Act::from(Deletion::new(REPLICA_SETS, &replica_set.metadata, reason)));
-    plan.step(Pace::Together, deletions.collect());
+    let deletions =
+        settled.map(|replica_set| PlannedRequest::from(Deletion::new(REPLICA_SETS, &replica_set.metadata, reason)));
+    plan.step(Concurrency::Together, deletions.collect());
 }

@@ -11,7 +11,7 @@ use super::rolling::new_size;
 use super::{Sets, View, key, name, patch_replica_set};
 use crate::framework::caches::resources::{DEPLOYMENTS, REPLICA_SETS};
 use crate::framework::plan::merge_diff::json as to_json;
-use crate::framework::plan::{Act, Action, Plan, normal, warning};
+use crate::framework::plan::{Action, Plan, PlannedRequest, normal, warning};
 use crate::meta;
 use crate::shared::controller_revision;
 
@@ -76,15 +76,16 @@ pub(super) fn ensure<'a>(plan: &mut Plan, view: &View<'_>, sets: &Sets<'a>) -> E
     let about = meta::reference("apps/v1", "Deployment", &view.deployment.metadata);
     let size = super::asked(&body);
     let revision = next_revision(sets).to_string();
-    let mut act = Act::from(Action::Create { resource: REPLICA_SETS, body: to_json(&body) }).complain(warning(
-        &about,
-        "ReplicaSetCreateError",
-        format!("Failed to create new replica set {chosen:?}: "),
-    ));
+    let mut request = PlannedRequest::from(Action::Create { resource: REPLICA_SETS, body: to_json(&body) })
+        .complain(warning(&about, "ReplicaSetCreateError", format!("Failed to create new replica set {chosen:?}: ")));
     if size > 0 {
-        act = act.say(normal(&about, "ScalingReplicaSet", format!("Scaled up replica set {chosen} from 0 to {size}")));
+        request = request.say(normal(
+            &about,
+            "ScalingReplicaSet",
+            format!("Scaled up replica set {chosen} from 0 to {size}"),
+        ));
     }
-    plan.act(act);
+    plan.request(request);
     note_revision(plan, view, &revision);
     Ensured::Planned(Some(chosen))
 }
@@ -161,7 +162,7 @@ fn update(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>, new: &ReplicaSet) {
             .set_json(min_ready(spec.min_ready_seconds));
     }
     if patch != json!({}) {
-        plan.act(patch_replica_set(new, patch));
+        plan.request(patch_replica_set(new, patch));
     }
     note_revision(plan, view, &revision.to_string());
 }
@@ -172,6 +173,6 @@ fn note_revision(plan: &mut Plan, view: &View<'_>, revision: &str) {
     let present = metadata.annotations.as_ref().and_then(|annotations| annotations.get(REVISION));
     if present.map(String::as_str) != Some(revision) {
         let patch: Value = json!({"metadata": {"annotations": {REVISION: revision}}});
-        plan.act(Action::Patch { resource: DEPLOYMENTS, key: key(metadata), subresource: "status", patch });
+        plan.request(Action::Patch { resource: DEPLOYMENTS, key: key(metadata), subresource: "status", patch });
     }
 }

@@ -3,7 +3,7 @@
 use super::new_replica_set::{Ensured, Sync, ensure, sync};
 use super::status::Reason;
 use super::{Sets, View, asked, scale_to, wanted};
-use crate::framework::plan::{Act, Pace, Plan};
+use crate::framework::plan::{Concurrency, Plan, PlannedRequest};
 use crate::meta;
 
 /// One move. The reason is news for the Progressing condition.
@@ -12,10 +12,10 @@ pub(super) fn advance(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>) -> Opti
     if matches!(sync(plan, view, sets), Sync::Changed) {
         return None;
     }
-    let shrunk: Vec<Act> =
+    let shrunk: Vec<PlannedRequest> =
         sets.old.iter().filter(|old| asked(old) > 0).filter_map(|old| scale_to(view, spec, old, 0)).collect();
     if !shrunk.is_empty() {
-        plan.step(Pace::Together, shrunk);
+        plan.step(Concurrency::Together, shrunk);
         return None;
     }
     let new_uid = sets.new.and_then(|new| new.metadata.uid.as_deref());
@@ -25,7 +25,7 @@ pub(super) fn advance(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>) -> Opti
     }
     match ensure(plan, view, sets) {
         Ensured::Ready(new) => {
-            plan.step(Pace::Together, scale_to(view, spec, new, wanted(spec)).into_iter().collect());
+            plan.step(Concurrency::Together, scale_to(view, spec, new, wanted(spec)).into_iter().collect());
             None
         }
         Ensured::Planned(name) => name.map(Reason::Created),

@@ -7,7 +7,7 @@ use super::budget::budget;
 use super::new_replica_set::{Ensured, ensure};
 use super::status::Reason;
 use super::{Sets, View, asked, available, scale_to, total, wanted};
-use crate::framework::plan::{Act, Pace, Plan};
+use crate::framework::plan::{Concurrency, Plan, PlannedRequest};
 
 /// One move. The reason is news for the Progressing condition.
 pub(super) fn advance(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>) -> Option<Reason> {
@@ -20,10 +20,10 @@ pub(super) fn advance(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>) -> Opti
     };
     let size = new_size(spec, sets);
     if size != asked(new) {
-        plan.step(Pace::Together, scale_to(view, spec, new, size).into_iter().collect());
+        plan.step(Concurrency::Together, scale_to(view, spec, new, size).into_iter().collect());
         return None;
     }
-    plan.step(Pace::Together, shrink_old(view, spec, sets, new));
+    plan.step(Concurrency::Together, shrink_old(view, spec, sets, new));
     None
 }
 
@@ -40,7 +40,7 @@ pub(super) fn new_size(spec: &DeploymentSpec, sets: &Sets<'_>) -> i32 {
 }
 
 /// Takes pods that are not available first: they serve nobody. Then as many as the budget allows, oldest sets first.
-fn shrink_old(view: &View<'_>, spec: &DeploymentSpec, sets: &Sets<'_>, new: &ReplicaSet) -> Vec<Act> {
+fn shrink_old(view: &View<'_>, spec: &DeploymentSpec, sets: &Sets<'_>, new: &ReplicaSet) -> Vec<PlannedRequest> {
     let min_available = wanted(spec) - budget(spec).unavailable;
     let total = total(sets.all().map(asked));
     let new_unavailable = asked(new) - available(new);
@@ -93,8 +93,8 @@ mod tests {
         let (old, new) = (set("old", 2, 3), set("new", 3, 2));
         let sets = Sets { new: Some(&new), old: vec![&old] };
         let view = View { deployment: &deployment, replica_sets: &[], pods: &[], now: jiff::Timestamp::UNIX_EPOCH };
-        let acts = shrink_old(&view, &deployment.spec, &sets, &new);
-        let sizes = acts.iter().map(|act| match &act.action {
+        let requests = shrink_old(&view, &deployment.spec, &sets, &new);
+        let sizes = requests.iter().map(|request| match &request.action {
             Action::Patch { key, patch, .. } => (key.name.to_string(), patch["spec"]["replicas"].clone()),
             other => panic!("{other:?}"),
         });

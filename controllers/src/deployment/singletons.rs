@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::framework::caches::resources::{DEPLOYMENTS, PODS, REPLICA_SETS};
 use crate::framework::caches::{Cached, Caches, Digest, decode, mentions};
-use crate::framework::plan::{Act, Action, Pace, Plan};
+use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch};
 use crate::pod_digest::annotations;
 
@@ -42,7 +42,7 @@ fn annotate_pods(context: &Context<'_>, key: &Key) -> Option<Plan> {
     let own = pods.filter(|pod| *pod.object.header().namespace == *key.namespace);
 
     let mut plan = Plan::default();
-    plan.step(Pace::Together, own.filter(lacks_annotation).map(|pod| annotate(&pod)).collect());
+    plan.step(Concurrency::Together, own.filter(lacks_annotation).map(|pod| annotate(&pod)).collect());
     Some(plan)
 }
 
@@ -55,7 +55,7 @@ fn lacks_annotation(pod: &Cached) -> bool {
     is_placed(pod) && !annotations(&pod.object).is_some_and(|all| all.contains_key(ANNOTATION))
 }
 
-fn annotate(pod: &Cached) -> Act {
+fn annotate(pod: &Cached) -> PlannedRequest {
     let patch = json!({"metadata": {"uid": pod.object.header().uid, "annotations": {ANNOTATION: "false"}}});
     Action::Patch { resource: PODS, key: Key::of(&pod.object), subresource: "", patch }.into()
 }

@@ -14,7 +14,7 @@ use super::packing::{Group, pack};
 use super::{ENDPOINTS_MANAGED_BY, MANAGED_BY, SERVICE_NAME, delete, write};
 use crate::framework::caches::resources::{ENDPOINT_SLICES, ENDPOINTS, SERVICES};
 use crate::framework::caches::{Cached, decode};
-use crate::framework::plan::{Burst, Pace, Plan, warning};
+use crate::framework::plan::{Burst, Concurrency, Plan, warning};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch};
 use crate::meta::{self, Names};
 
@@ -44,7 +44,7 @@ pub static CONTROLLER: Controller = Controller {
 fn reconcile(endpoints: Option<&Endpoints>, slices: &[EndpointSlice], seed: u64) -> Plan {
     let (mut plan, mut names) = (Plan::default(), Names::new(seed));
     let Some(endpoints) = endpoints else {
-        plan.step(Pace::Together, slices.iter().map(delete).collect());
+        plan.step(Concurrency::Together, slices.iter().map(delete).collect());
         return plan;
     };
     let (mut writes, mut deletions, metadata) = (Vec::new(), Vec::new(), metadata(endpoints));
@@ -72,9 +72,9 @@ fn reconcile(endpoints: Option<&Endpoints>, slices: &[EndpointSlice], seed: u64)
             message,
         ));
     }
-    plan.step(Pace::Together, writes);
+    plan.step(Concurrency::Together, writes);
     if !burst.is_full() {
-        plan.step(Pace::Together, deletions);
+        plan.step(Concurrency::Together, deletions);
     }
     plan
 }
@@ -205,8 +205,8 @@ subsets:
 
     /// The slices that the controller creates, after its cache has seen them.
     fn mirrored(caches: &Caches) -> Vec<Value> {
-        let acts = plan_for(caches, &CONTROLLER, "endpoints a/db").steps.into_iter().flat_map(|step| step.acts);
-        let created = acts.map(|act| match act.action {
+        let requests = plan_for(caches, &CONTROLLER, "endpoints a/db").steps.into_iter().flat_map(|step| step.requests);
+        let created = requests.map(|request| match request.action {
             Action::Create { body, .. } => body,
             other => panic!("{other}"),
         });

@@ -209,7 +209,7 @@ struct Inner {
     /// Counts the changes of the set of caches.
     grown: watch::Sender<u64>,
     first_quorum: std::sync::OnceLock<tokio::time::Instant>,
-    reprieves: std::sync::OnceLock<renewals::Reprieves>,
+    grace_periods: std::sync::OnceLock<renewals::GracePeriods>,
     observers: std::sync::OnceLock<observers::Observers>,
     node_history: std::sync::OnceLock<node_history::NodeHistory>,
     backends: std::sync::OnceLock<backends::Backends>,
@@ -312,7 +312,7 @@ impl Caches {
         ] {
             caches.ensure(resource);
         }
-        caches.inner.reprieves.get_or_init(|| renewals::Reprieves::watch(&caches));
+        caches.inner.grace_periods.get_or_init(|| renewals::GracePeriods::watch(&caches));
         caches.inner.observers.get_or_init(|| observers::Observers::watch(&caches));
         caches.inner.node_history.get_or_init(|| node_history::NodeHistory::watch(&caches));
         caches

@@ -17,42 +17,42 @@ mod deletion;
 pub(crate) mod merge_diff;
 
 pub(crate) use burst::Burst;
-pub use deletion::{Deletion, Observed, Precondition, Propagation};
+pub use deletion::{DeletePrecondition, Deletion, Observed, Propagation};
 
 /// A decision. The default is: nothing to do.
 #[derive(Debug, Default)]
 pub struct Plan {
     /// In this order; a step that fails ends the plan, except for steps that run [`Step::always`].
     pub steps: Vec<Step>,
-    /// What to tell people, whatever the steps do.
+    /// The Events to record, whatever the steps do.
     pub events: Vec<Event>,
     /// Look again after this time, though nothing changes.
     pub wake_after: Option<Duration>,
 }
 
-/// Acts that do not depend on each other.
+/// Requests that do not depend on each other.
 #[derive(Debug)]
 pub struct Step {
-    /// The acts.
-    pub acts: Vec<Act>,
+    /// The requests.
+    pub requests: Vec<PlannedRequest>,
     /// How many at a time.
-    pub pace: Pace,
+    pub concurrency: Concurrency,
     /// Run although an earlier step failed: a status says what is, not what was wished.
     pub always: bool,
 }
 
-/// How many acts of a step run at a time.
+/// How many requests of a step run at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Pace {
+pub enum Concurrency {
     /// As many as the runtime allows.
     Together,
     /// One, then two, then four: when the first pod of a thousand is refused, the other 999 are not tried.
     SlowStart,
 }
 
-/// One request, and what to say about it.
+/// One request, and the Events to record about its outcome.
 #[derive(Debug)]
-pub struct Act {
+pub struct PlannedRequest {
     /// The request.
     pub action: Action,
     /// Recorded when it succeeded.
@@ -104,13 +104,13 @@ pub enum Action {
         /// The namespace's UID.
         uid: String,
     },
-    /// Look at the store itself, where a stale cache must not decide. A claim that does not hold ends the plan.
-    Confirm(Confirm),
+    /// Look at the store itself, where a stale cache must not decide. A precondition that does not hold ends the plan.
+    Confirm(Precondition),
 }
 
-/// A claim about what the store holds now.
+/// What the store must hold now for the rest of the plan to run.
 #[derive(Debug)]
-pub enum Confirm {
+pub enum Precondition {
     /// A namespace has no object of a resource.
     Empty {
         /// Of which resource.
@@ -164,21 +164,21 @@ pub enum Confirm {
 }
 
 impl Plan {
-    /// Adds a step of one act.
-    pub(crate) fn act(&mut self, act: impl Into<Act>) {
-        self.steps.push(Step { acts: vec![act.into()], pace: Pace::Together, always: false });
+    /// Adds a step of one request.
+    pub(crate) fn request(&mut self, request: impl Into<PlannedRequest>) {
+        self.steps.push(Step { requests: vec![request.into()], concurrency: Concurrency::Together, always: false });
     }
 
-    /// Adds a step; nothing when there are no acts.
-    pub(crate) fn step(&mut self, pace: Pace, acts: Vec<Act>) {
-        if !acts.is_empty() {
-            self.steps.push(Step { acts, pace, always: false });
+    /// Adds a step; nothing when there are no requests.
+    pub(crate) fn step(&mut self, concurrency: Concurrency, requests: Vec<PlannedRequest>) {
+        if !requests.is_empty() {
+            self.steps.push(Step { requests, concurrency, always: false });
         }
     }
 
     /// Adds a step that runs even when the steps before failed.
     pub(crate) fn always(&mut self, action: Action) {
-        self.steps.push(Step { acts: vec![action.into()], pace: Pace::Together, always: true });
+        self.steps.push(Step { requests: vec![action.into()], concurrency: Concurrency::Together, always: true });
     }
 
     /// Wakes at the earlier of two times.
@@ -187,13 +187,13 @@ impl Plan {
     }
 }
 
-impl From<Action> for Act {
+impl From<Action> for PlannedRequest {
     fn from(action: Action) -> Self {
         Self { action, on_success: None, on_failure: None }
     }
 }
 
-impl Act {
+impl PlannedRequest {
     pub(crate) fn say(mut self, event: Event) -> Self {
         self.on_success = Some(event);
         self
@@ -216,9 +216,9 @@ pub(crate) fn warning(about: &ObjectReference, reason: &str, message: impl Into<
 impl fmt::Display for Plan {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         for step in &self.steps {
-            for act in &step.acts {
-                writeln!(formatter, "{}", act.action)?;
-                if let Some(event) = &act.on_success {
+            for request in &step.requests {
+                writeln!(formatter, "{}", request.action)?;
+                if let Some(event) = &request.on_success {
                     writeln!(formatter, "  {}", EventText(event))?;
                 }
             }
@@ -271,20 +271,20 @@ impl fmt::Display for Action {
             }
             Self::Delete(deletion) => deletion.fmt(formatter),
             Self::DeleteAll { resource, namespace, .. } => write!(formatter, "delete all {resource} in {namespace}"),
-            Self::Confirm(Confirm::Empty { resource, namespace }) => {
+            Self::Confirm(Precondition::Empty { resource, namespace }) => {
                 write!(formatter, "confirm no {resource} in {namespace}")
             }
-            Self::Confirm(Confirm::Absent { resource, key, uid }) => {
+            Self::Confirm(Precondition::Absent { resource, key, uid }) => {
                 write!(formatter, "confirm {resource} {key} {} is gone", uid.as_deref().unwrap_or_default())
             }
-            Self::Confirm(Confirm::Alive { resource, key, .. }) => {
+            Self::Confirm(Precondition::Alive { resource, key, .. }) => {
                 write!(formatter, "confirm {resource} {key} is alive")
             }
-            Self::Confirm(Confirm::NoDependents { uid }) => write!(formatter, "confirm {uid} has no dependents"),
-            Self::Confirm(Confirm::Unclaimed { resource, field, values, .. }) => {
+            Self::Confirm(Precondition::NoDependents { uid }) => write!(formatter, "confirm {uid} has no dependents"),
+            Self::Confirm(Precondition::Unclaimed { resource, field, values, .. }) => {
                 write!(formatter, "confirm no other of {resource} has {} in {field}", values.join(", "))
             }
-            Self::Confirm(Confirm::Unused { key, by, .. }) => write!(formatter, "confirm no {by} use {key}"),
+            Self::Confirm(Precondition::Unused { key, by, .. }) => write!(formatter, "confirm no {by} use {key}"),
         }
     }
 }

@@ -173,7 +173,7 @@ impl<'a> Parts<'a> {
 
     fn create(&self, plan: &mut Plan, place: Place, kind: &str, run: &Run, fields: Value) {
         let body = self.object(&place, kind, run, fields);
-        plan.act(Action::Create { resource: place.0, body });
+        plan.request(Action::Create { resource: place.0, body });
     }
 
     /// A Job goes after its pods, so that two runs never overlap.
@@ -181,7 +181,7 @@ impl<'a> Parts<'a> {
         if let Some(entry) = self.own(&place).filter(|entry| !entry.object.header().deleting) {
             let propagation = if place.0 == JOBS { Propagation::Foreground } else { Propagation::Background };
             let reason = format!("HelmChart {} does not need it", self.chart);
-            plan.act(Deletion::new(place.0, &*entry.object, reason).with_propagation(propagation));
+            plan.request(Deletion::new(place.0, &*entry.object, reason).with_propagation(propagation));
         }
     }
 

@@ -169,14 +169,14 @@ pub(super) fn reconcile(caches: &Caches) -> Plan {
                 "metadata": {"name": NAME, "labels": {MANAGED_BY_LABEL: "kontiki"}, "annotations": annotations},
                 "spec": {"controller": CONTROLLER_NAME},
             });
-            plan.act(Action::Create { resource: INGRESS_CLASSES, body });
+            plan.request(Action::Create { resource: INGRESS_CLASSES, body });
         }
         return plan;
     };
     let is_own = entry.object.header().label(MANAGED_BY_LABEL) == Some("kontiki");
     let Some(own) = classes.named(NAME).filter(|_| is_own) else { return plan };
     if classes.disabled {
-        plan.act(deletion(&INGRESS_CLASSES, &entry, "--disable names ingress"));
+        plan.request(deletion(&INGRESS_CLASSES, &entry, "--disable names ingress"));
         return plan;
     }
     let has_rival = classes.all.iter().any(|class| class.metadata.name != NAME && class.is_default());
@@ -192,6 +192,6 @@ pub(super) fn reconcile(caches: &Caches) -> Plan {
         json!({"metadata": {"annotations": {DEFAULT_MARK: mark}}}),
         own.metadata.resource_version.as_deref(),
     );
-    plan.act(Action::Patch { resource: INGRESS_CLASSES, key, subresource: "", patch });
+    plan.request(Action::Patch { resource: INGRESS_CLASSES, key, subresource: "", patch });
     plan
 }

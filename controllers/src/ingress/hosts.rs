@@ -22,7 +22,7 @@ use super::proxy::{Proxy, deletion};
 use crate::compat::ingress_hosts::TextRecord;
 use crate::framework::caches::resources::HOST_CLAIMS;
 use crate::framework::caches::{Cached, Caches};
-use crate::framework::plan::{Act, Action, Plan};
+use crate::framework::plan::{Action, Plan, PlannedRequest};
 use crate::meta::at_revision;
 
 /// The claims as they are stored.
@@ -37,8 +37,8 @@ pub(super) struct Record {
 
 /// The writes that store new claims.
 pub(super) struct Writes {
-    pub(super) before_table: Vec<Act>,
-    pub(super) after_table: Vec<Act>,
+    pub(super) before_table: Vec<PlannedRequest>,
+    pub(super) after_table: Vec<PlannedRequest>,
 }
 
 /// The stored claims.
@@ -91,35 +91,35 @@ impl Record {
         let mut after_table = Vec::new();
         if update.is_none() && self.objects.is_some() {
             after_table = self.update_objects(claims);
-            after_table.extend(self.text.deletion().filter(|_| after_table.is_empty()).map(Act::from));
+            after_table.extend(self.text.deletion().filter(|_| after_table.is_empty()).map(PlannedRequest::from));
         }
-        Writes { before_table: update.into_iter().map(Act::from).collect(), after_table }
+        Writes { before_table: update.into_iter().map(PlannedRequest::from).collect(), after_table }
     }
 
-    fn update_objects(&self, claims: &Claims) -> Vec<Act> {
+    fn update_objects(&self, claims: &Claims) -> Vec<PlannedRequest> {
         let mut surplus: BTreeMap<&String, &(Cached, HostClaim)> = self.objects.iter().flatten().collect_map();
-        let mut acts: Vec<Act> = Vec::new();
+        let mut requests: Vec<PlannedRequest> = Vec::new();
         for wanted in claims.objects() {
             match wanted.metadata.name.as_ref().and_then(|name| surplus.remove(name)) {
-                None => acts.push(Action::Create { resource: HOST_CLAIMS, body: json!(wanted) }.into()),
+                None => requests.push(Action::Create { resource: HOST_CLAIMS, body: json!(wanted) }.into()),
                 Some((entry, stored)) if stored.spec != wanted.spec => {
                     let patch = at_revision(json!({"spec": wanted.spec}), stored.metadata.resource_version.as_deref());
                     let key = Key::of(&entry.object);
-                    acts.push(Action::Patch { resource: HOST_CLAIMS, key, subresource: "", patch }.into());
+                    requests.push(Action::Patch { resource: HOST_CLAIMS, key, subresource: "", patch }.into());
                 }
                 Some(_) => {}
             }
         }
         for (entry, stored) in surplus.into_values().filter(|(_, stored)| stored.is_well_named()) {
             if !entry.object.header().deleting {
-                acts.push(deletion(&HOST_CLAIMS, entry, "no namespace claims its host"));
+                requests.push(deletion(&HOST_CLAIMS, entry, "no namespace claims its host"));
             } else if !stored.spec.claimants.is_empty() {
                 // A finalizer must not keep the host for its last holder.
                 let (key, patch) = (Key::of(&entry.object), json!({"spec": {"claimants": []}}));
-                acts.push(Action::Patch { resource: HOST_CLAIMS, key, subresource: "", patch }.into());
+                requests.push(Action::Patch { resource: HOST_CLAIMS, key, subresource: "", patch }.into());
             }
         }
-        acts
+        requests
     }
 }
 
@@ -132,7 +132,7 @@ pub(super) fn reconcile_status(caches: &Caches, key: &Key, now: Timestamp) -> Op
     let mut plan = Plan::default();
     if conditions != old {
         let patch = json!({"status": {"conditions": conditions}});
-        plan.act(Action::Patch { resource: HOST_CLAIMS, key: key.clone(), subresource: "status", patch });
+        plan.request(Action::Patch { resource: HOST_CLAIMS, key: key.clone(), subresource: "status", patch });
     }
     Some(plan)
 }

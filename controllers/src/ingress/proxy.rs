@@ -26,7 +26,7 @@ use crate::framework::caches::resources::{
 };
 use crate::framework::caches::{Cached, Caches};
 use crate::framework::plan::merge_diff::merge_diff;
-use crate::framework::plan::{Act, Action, Deletion, Pace, Plan, warning};
+use crate::framework::plan::{Action, Concurrency, Deletion, Plan, PlannedRequest, warning};
 use crate::framework::{IDENTITY, Occurrence};
 
 const LAST_APPLIED: &str = "kontiki.io/last-applied";
@@ -48,7 +48,7 @@ pub(crate) fn event_subject(api_version: &str, kind: &str, metadata: &Metadata) 
 }
 
 /// The deletion of this very object.
-pub(crate) fn deletion(resource: &Resource, entry: &Cached, reason: &'static str) -> Act {
+pub(crate) fn deletion(resource: &Resource, entry: &Cached, reason: &'static str) -> PlannedRequest {
     Deletion::new(resource.clone(), &*entry.object, reason).into()
 }
 
@@ -128,7 +128,7 @@ impl Proxy<'_> {
     }
 
     /// The deletions of what is left of it.
-    pub(crate) fn removal(&self) -> Vec<Act> {
+    pub(crate) fn removal(&self) -> Vec<PlannedRequest> {
         let left =
             self.namesakes().into_iter().filter(|(_, entry)| self.owns(entry) && !entry.object.header().deleting);
         left.map(|(resource, entry)| deletion(&resource, &entry, "its proxy serves nothing")).collect()
@@ -152,15 +152,15 @@ impl Proxy<'_> {
     /// Adds the steps that end its service for the time being: an edited proxy gets an empty table, and any other is removed.
     pub(crate) fn retire(&self, plan: &mut Plan) {
         if !self.is_edited() {
-            return plan.step(Pace::Together, self.removal());
+            return plan.step(Concurrency::Together, self.removal());
         }
 
         let has_own = |kind: &Kind| self.own_secret(*kind, 0).is_some();
         for kind in [Kind::Routes, Kind::Certificates].into_iter().filter(has_own) {
             let empty = Configuration::default().document(kind, self.table_format());
             // An empty table is never too large, and its Secret keeps the metadata that it has.
-            for acts in self.publish(&|name| json!({"name": name}), kind, &empty).unwrap_or_default() {
-                plan.step(Pace::Together, acts);
+            for requests in self.publish(&|name| json!({"name": name}), kind, &empty).unwrap_or_default() {
+                plan.step(Concurrency::Together, requests);
             }
         }
     }
@@ -223,10 +223,13 @@ impl Proxy<'_> {
         }
         let complaint: Option<Event> =
             about.map(|about| warning(about, "ProxyFailed", "The proxy cannot be deployed: "));
-        for acts in steps {
+        for requests in steps {
             plan.step(
-                Pace::Together,
-                acts.into_iter().map(|act| Act { on_failure: complaint.clone(), ..act }).collect(),
+                Concurrency::Together,
+                requests
+                    .into_iter()
+                    .map(|request| PlannedRequest { on_failure: complaint.clone(), ..request })
+                    .collect(),
             );
         }
         Ok(())
@@ -255,7 +258,7 @@ impl Proxy<'_> {
         metadata: &dyn Fn(&str) -> Value,
         kind: Kind,
         document: &Document,
-    ) -> Result<Vec<Vec<Act>>, String> {
+    ) -> Result<Vec<Vec<PlannedRequest>>, String> {
         let present: Vec<Option<Data>> = (0..PARTS_MAX)
             .map(|index| self.secret(kind, index).map(|secret| secret.data.unwrap_or_default()))
             .collect();
@@ -272,13 +275,13 @@ impl Proxy<'_> {
             let mut writes = parts.iter().enumerate().map(|(index, data)| {
                 let key = self.secret_key(kind, index);
                 let body = json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata(&key.name), "data": data});
-                Act::from(match present[index] {
+                PlannedRequest::from(match present[index] {
                     None => Action::Create { resource: SECRETS, body },
                     Some(_) => Action::Patch { resource: SECRETS, key, subresource: "", patch: body },
                 })
             });
-            let first: Vec<Act> = writes.next().into_iter().collect();
-            steps.extend([writes.collect::<Vec<Act>>(), first]);
+            let first: Vec<PlannedRequest> = writes.next().into_iter().collect();
+            steps.extend([writes.collect::<Vec<PlannedRequest>>(), first]);
             parts.len()
         };
         let surplus = (count..PARTS_MAX).filter_map(|index| self.own_secret(kind, index));
@@ -286,7 +289,7 @@ impl Proxy<'_> {
         Ok(steps)
     }
 
-    fn apply(&self, resource: Resource, wanted: Value) -> Option<Act> {
+    fn apply(&self, resource: Resource, wanted: Value) -> Option<PlannedRequest> {
         let text = wanted.to_string();
         let Some(entry) = self.caches.get(&resource, &self.key) else {
             let mut body = wanted;

@@ -33,8 +33,8 @@ fn ingress(metadata: &str, spec: &str, status: &str) -> String {
 
 /// The caches see what the plan creates, and the annotations that it sets.
 fn carry_out(caches: &Caches, plan: Plan) {
-    for act in plan.steps.into_iter().flat_map(|step| step.acts) {
-        match act.action {
+    for request in plan.steps.into_iter().flat_map(|step| step.requests) {
+        match request.action {
             Action::Create { body, .. } => see(caches, body),
             Action::Patch { resource, key, patch, .. } => {
                 let mut object: Value = caches.typed(&resource, &key).unwrap();
@@ -138,7 +138,7 @@ fn a_warning_is_reported_once_and_a_users_object_is_never_overwritten() {
 fn an_unused_proxy_is_removed_after_a_pause_and_a_disabled_one_at_once() {
     let mut used = caches(&(own_class(DEFAULT) + &ingress("", "", "")));
     let created = plan_for(&used, &CONTROLLER, TABLE);
-    let bodies = created.steps.iter().flat_map(|step| &step.acts).map(|act| match &act.action {
+    let bodies = created.steps.iter().flat_map(|step| &step.requests).map(|request| match &request.action {
         Action::Create { body, .. } => format!("{body}\n---\n"),
         other => panic!("{other}"),
     });
@@ -168,8 +168,8 @@ fn an_unused_proxy_stays_if_somebody_has_edited_it() {
     let created = plan_for(&caches(&(own_class(DEFAULT) + &ingress("", "", ""))), &CONTROLLER, TABLE);
     let unused_with = |kind: &str, pointer: &str, value: Value| {
         let mut objects = own_class(DEFAULT);
-        for act in created.steps.iter().flat_map(|step| &step.acts) {
-            let Action::Create { body, .. } = &act.action else { continue };
+        for request in created.steps.iter().flat_map(|step| &step.requests) {
+            let Action::Create { body, .. } = &request.action else { continue };
             let mut body = body.clone();
             body["metadata"]["managedFields"] = json!([]);
             if body["kind"] == kind {
@@ -219,7 +219,7 @@ fn hosts_that_a_table_without_a_record_shares_stay_shared() {
         let caches = caches(&given);
         let metadata = json!({"namespace": NAMESPACE, "name": "kontiki-ingress-routes-0"});
         table.into_iter().for_each(|data| see(&caches, json!({"kind": "Secret", "metadata": metadata, "data": data})));
-        match &plan_for(&caches, &CONTROLLER, TABLE).steps[0].acts[0].action {
+        match &plan_for(&caches, &CONTROLLER, TABLE).steps[0].requests[0].action {
             Action::Create { body, .. } => body["data"]["hosts"].as_str().unwrap().to_owned(),
             other => panic!("{other}"),
         }

@@ -10,7 +10,7 @@ use super::failure_policy::counts;
 use super::labels::{COMPLETION_INDEX, INDEX_FAILURE_COUNT, INDEX_IGNORED_FAILURE_COUNT, TRACKING};
 use super::pods::{JobPod, replaces_only_failed};
 use super::{backoff, owner};
-use crate::framework::plan::{Act, Burst};
+use crate::framework::plan::{Burst, PlannedRequest};
 use crate::meta::{Names, size};
 use crate::replica_set::ranking::first_to_go;
 
@@ -111,7 +111,7 @@ fn pending(facts: &Facts<'_>, indexed: &Indexed<'_>, count: usize) -> Vec<i32> {
 }
 
 /// The pods that are missing.
-pub(super) fn creations(facts: &Facts<'_>, moves: &Moves<'_>) -> Vec<Act> {
+pub(super) fn creations(facts: &Facts<'_>, moves: &Moves<'_>) -> Vec<PlannedRequest> {
     let mut names = Names::new(facts.seed);
     let owner = owner(facts.job);
     Burst::default().take(moves.create.iter().map(|index| owner.create(&pod(facts, *index, &mut names))))

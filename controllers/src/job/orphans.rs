@@ -7,7 +7,7 @@ use k8s_openapi::api::batch::v1::Job;
 use super::{KIND, labels, pods, untrack};
 use crate::framework::caches::Cached;
 use crate::framework::caches::resources::{JOBS, PODS};
-use crate::framework::plan::{Action, Confirm, Plan};
+use crate::framework::plan::{Action, Plan, Precondition};
 use crate::framework::{Context, Item, Occurrence};
 use crate::meta;
 
@@ -42,7 +42,7 @@ pub(super) fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
             if exists(&context.caches.get(&JOBS, &key), &uid) {
                 return None;
             }
-            plan.act(Action::Confirm(Confirm::Absent { resource: JOBS, key, uid: Some(uid) }));
+            plan.request(Action::Confirm(Precondition::Absent { resource: JOBS, key, uid: Some(uid) }));
         }
         Belongs::ToNobody => {
             // One that may still be taken in is left to its Job.
@@ -57,7 +57,7 @@ pub(super) fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
             }
         }
     }
-    plan.act(untrack(pod));
+    plan.request(untrack(pod));
     Some(plan)
 }
 

@@ -12,7 +12,7 @@ use super::owner;
 use super::tracking::Tracking;
 use crate::framework::caches::resources::JOBS;
 use crate::framework::plan::merge_diff::between;
-use crate::framework::plan::{Act, Action, Plan, normal, warning};
+use crate::framework::plan::{Action, Plan, PlannedRequest, normal, warning};
 use crate::meta::{self, size};
 
 const COMPLETE: &str = "Complete";
@@ -42,9 +42,9 @@ pub(super) fn report(plan: &mut Plan, facts: &Facts<'_>, tracking: &Tracking<'_>
     let metadata = &facts.job.metadata;
     let key = owner(facts.job).key();
     let patch = meta::at_revision(json!({ "status": patch }), metadata.resource_version.as_deref());
-    let mut act = Act::from(Action::Patch { resource: JOBS, key, subresource: "status", patch });
-    act.on_success = event;
-    plan.act(act);
+    let mut request = PlannedRequest::from(Action::Patch { resource: JOBS, key, subresource: "status", patch });
+    request.on_success = event;
+    plan.request(request);
 }
 
 fn counts(facts: &Facts<'_>, tracking: &Tracking<'_>) -> JobStatus {

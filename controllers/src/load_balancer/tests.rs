@@ -52,8 +52,9 @@ impl Cluster {
         let mut service = self.stored(name);
         service["metadata"]["annotations"] = annotations;
         self.store(service);
-        let acts = plan_for(&self.0, &CONTROLLER, "services all").steps.into_iter().flat_map(|step| step.acts);
-        acts.filter_map(|act| act.on_success)
+        let requests = plan_for(&self.0, &CONTROLLER, "services all").steps.into_iter().flat_map(|step| step.requests);
+        requests
+            .filter_map(|request| request.on_success)
             .map(|it| format!("{:?} {}: {}", it.severity, it.reason, it.message))
             .collect()
     }
@@ -72,8 +73,8 @@ impl Cluster {
                 let message = status::condition(&service).map_or("", |condition| &condition.message);
                 return format!("{:?} {}: {message}", status::addresses(&service), status::reason(&service));
             }
-            for act in plan.steps.into_iter().flat_map(|step| step.acts) {
-                let Action::Patch { key, patch, .. } = act.action else { panic!("only statuses are written") };
+            for request in plan.steps.into_iter().flat_map(|step| step.requests) {
+                let Action::Patch { key, patch, .. } = request.action else { panic!("only statuses are written") };
                 let mut service = self.stored(&key.name);
                 service["status"] = patch["status"].clone();
                 self.store(service);

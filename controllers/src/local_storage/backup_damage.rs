@@ -92,7 +92,7 @@ impl NodePlan<'_> {
                 tasks.retain(|(node, key)| given_tasks(caches, node, LOCAL_OWNER).contains_key(key));
                 tasks.push((self.name.to_owned(), key.clone()));
                 let annotations = json!({SUSPICION: json!(Suspicion { tasks, is_open: true }).to_string()});
-                self.acts.push(patch(
+                self.requests.push(patch(
                     PERSISTENT_VOLUMES,
                     &volume,
                     "",
@@ -110,7 +110,7 @@ impl NodePlan<'_> {
             Some(message) => self.warn(claim, REASON, message),
             None if annotation(volume, DAMAGE).is_empty() => {}
             None => {
-                self.acts.push(patch(
+                self.requests.push(patch(
                     PERSISTENT_VOLUMES,
                     volume,
                     "",

@@ -29,7 +29,7 @@ use crate::framework::caches::resources::{
     NAMESPACES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, VOLUME_BACKUP_POLICIES, VOLUME_BACKUPS,
 };
 use crate::framework::caches::{Caches, decode, local_volumes::node_of};
-use crate::framework::plan::{Act, Action, Deletion, Pace, Plan, merge_diff, warning};
+use crate::framework::plan::{Action, Concurrency, Deletion, Plan, PlannedRequest, merge_diff, warning};
 use crate::meta::{self, at_revision};
 
 pub(super) const FAILED_EVENT: &str = "VolumeBackupFailed";
@@ -104,7 +104,7 @@ fn tend_requests(
     requests: &[&VolumeBackup],
     record: &Record,
     plan: &mut Plan,
-) -> Vec<Act> {
+) -> Vec<PlannedRequest> {
     let (batched, new): (Vec<&VolumeBackup>, Vec<_>) = requests.iter().partition(|it| batch_of(it).is_some());
     if !new.is_empty() && (batched.is_empty() || batched.iter().any(|it| has_failed(it))) {
         let entries = context.caches.requests_for_backups(key);
@@ -158,14 +158,16 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Plan {
     let claim_uid = settings.as_ref().and_then(|settings| settings.claim.uid());
     let (objects, listed) = (backups_of(caches, key), record.as_ref().map_or(&[][..], |record| &record.state.backups));
     let requests = Vec::from_iter(objects.iter().filter(|object| object.id().is_none()));
-    let mut acts = Vec::from_iter(tend_policy(context, key, settings.as_ref(), &record, !requests.is_empty()));
+    let mut planned = Vec::from_iter(tend_policy(context, key, settings.as_ref(), &record, !requests.is_empty()));
     match &record {
-        Ok(record) => acts.extend(tend_requests(context, key, &requests, record, &mut plan)),
-        Err(obstacle) => acts.extend(requests.iter().filter_map(|request| set_ready(request, *obstacle, context.now))),
+        Ok(record) => planned.extend(tend_requests(context, key, &requests, record, &mut plan)),
+        Err(obstacle) => {
+            planned.extend(requests.iter().filter_map(|request| set_ready(request, *obstacle, context.now)))
+        }
     }
     for (id, object) in objects.iter().filter_map(|object| Some((object.id()?, object))) {
         let is_of_claim = object.status.as_ref().is_some_and(|status| status.claim_uid == claim_uid);
-        acts.extend(match listed.iter().find(|backup| backup.id == id) {
+        planned.extend(match listed.iter().find(|backup| backup.id == id) {
             Some(_) if is_of_claim && record.as_ref().is_ok_and(|record| record.is_suspected) => {
                 set_ready(object, UNVERIFIED, context.now)
             }
@@ -183,9 +185,9 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Plan {
     for Backup { id, .. } in missing {
         let name = format!("{}-{id}", format!("{:.PREFIX_BYTES_MAX$}", key.name).trim_end_matches(['.', '-']));
         let spec = build!(VolumeBackupSpec { claim_name: key.name.to_string(), id: Some(id.clone()) });
-        acts.push(create(VOLUME_BACKUPS, key, VolumeBackup::new(&name, spec)));
+        planned.push(create(VOLUME_BACKUPS, key, VolumeBackup::new(&name, spec)));
     }
-    plan.step(Pace::Together, acts);
+    plan.step(Concurrency::Together, planned);
     plan
 }
 
@@ -210,7 +212,7 @@ fn tend_policy(
     settings: Option<&BackupSettings>,
     record: &Result<Record, Readiness<'_>>,
     has_requests: bool,
-) -> Option<Act> {
+) -> Option<PlannedRequest> {
     let every = settings.map(BackupSettings::every);
     let is_scheduled = every.is_some_and(|every| every != "off");
     let is_needed = is_scheduled
@@ -247,8 +249,8 @@ fn tend_policy(
     });
     (after.every, after.last_backup_time) =
         (every.map(str::to_owned), newest.map(|backup| Time::in_seconds(backup.time)));
-    let act = patch_status(VOLUME_BACKUP_POLICIES, &policy, &policy.status, &Some(after))?;
-    Some(Act { on_success: event, ..act })
+    let request = patch_status(VOLUME_BACKUP_POLICIES, &policy, &policy.status, &Some(after))?;
+    Some(PlannedRequest { on_success: event, ..request })
 }
 
 /// What a schedule means for a volume that was created without one.
@@ -267,7 +269,7 @@ pub(super) fn set_ready(
     object: &VolumeBackup,
     (status, reason, message): Readiness<'_>,
     now: Timestamp,
-) -> Option<Act> {
+) -> Option<PlannedRequest> {
     let mut after = object.status.clone().unwrap_or_default();
     condition::set(&mut after.conditions, Condition::ready(status, reason, message, now));
     patch_status(VOLUME_BACKUPS, object, &object.status, &Some(after))
@@ -278,7 +280,7 @@ pub(super) fn set_saved(
     backup: &Backup,
     claim_uid: Option<String>,
     now: Timestamp,
-) -> Option<Act> {
+) -> Option<PlannedRequest> {
     let mut conditions = object.status.clone().unwrap_or_default().conditions;
     condition::set(&mut conditions, Condition::ready(Status::True, "Saved", "the repository has the backup", now));
     let (id, time) = (Some(backup.id.clone()), Some(Time::in_seconds(backup.time)));
@@ -295,13 +297,13 @@ pub(super) fn patch_status<S: Serialize>(
     object: &impl ResourceExt,
     before: &S,
     after: &S,
-) -> Option<Act> {
+) -> Option<PlannedRequest> {
     let patch =
         at_revision(json!({"status": merge_diff::between(before, after)?}), object.resource_version().as_deref());
     Some(Action::Patch { resource, key: meta::key(object.meta()), subresource: "status", patch }.into())
 }
 
-fn create(resource: client::Resource, claim: &Key, mut object: impl ResourceExt + Serialize) -> Act {
+fn create(resource: client::Resource, claim: &Key, mut object: impl ResourceExt + Serialize) -> PlannedRequest {
     object.meta_mut().namespace = Some(claim.namespace.to_string());
     object.labels_mut().insert(MANAGED_BY.0.to_owned(), MANAGED_BY.1.to_owned());
     Action::Create { resource, body: json!(object) }.into()

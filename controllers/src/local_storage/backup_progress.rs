@@ -57,7 +57,7 @@ pub(super) struct Schedule {
 }
 
 /// How a backup is getting on that has not ended.
-pub(super) enum Headway {
+pub(super) enum Progress {
     /// It has moved data, and not long ago.
     Moving,
     /// It has not moved any yet, or that is not known.
@@ -68,13 +68,13 @@ pub(super) enum Headway {
 
 impl NodePlan<'_> {
     /// A backup that was asked for has no schedule.
-    pub(super) fn follow_backup(&mut self, claim: &Key, task: &str, schedule: Option<Schedule>) -> Headway {
+    pub(super) fn follow_backup(&mut self, claim: &Key, task: &str, schedule: Option<Schedule>) -> Progress {
         let now = self.now;
         let overdue_in = |every: Duration, since| (2 * every).max(OVERDUE_AFTER).saturating_sub(age(now, since));
-        let (left, why, headway) = match self.caches.typed::<VolumeBackupPolicy>(&VOLUME_BACKUP_POLICIES, claim) {
+        let (left, why, verdict) = match self.caches.typed::<VolumeBackupPolicy>(&VOLUME_BACKUP_POLICIES, claim) {
             None => {
                 let why = format!(": node {} is still at it, or at others; lengthen {EVERY}", self.name);
-                (schedule.and_then(|it| Some(overdue_in(it.every, it.ended?))), why, Headway::Unknown)
+                (schedule.and_then(|it| Some(overdue_in(it.every, it.ended?))), why, Progress::Unknown)
             }
             Some(policy) => {
                 let noted = policy.status.and_then(|status| status.progress).filter(|noted| noted.task == task);
@@ -85,15 +85,15 @@ impl NodePlan<'_> {
                     schedule.map(|it| overdue_in(it.every, it.ended.unwrap_or(moved)).max(still_for(STALL)));
                 let if_blocked = is_blocked(&progress.activity).then(|| still_for(BLOCKED_MAX));
                 let why = format!(", and has moved no data since {moved}: {}", progress.activity);
-                let headway = if progress.transferred_bytes > 0 { Headway::Moving } else { Headway::Unknown };
-                (if_overdue.into_iter().chain(if_blocked).min(), why, headway)
+                let verdict = if progress.transferred_bytes > 0 { Progress::Moving } else { Progress::Unknown };
+                (if_overdue.into_iter().chain(if_blocked).min(), why, verdict)
             }
         };
         if left == Some(Duration::ZERO) {
-            return Headway::Late(format!("{LATE}{why}"));
+            return Progress::Late(format!("{LATE}{why}"));
         }
         left.into_iter().for_each(|left| self.plan.wake(left));
-        headway
+        verdict
     }
 
     /// Returns the progress that the policy has, or is about to get.
@@ -143,6 +143,6 @@ impl NodePlan<'_> {
 
     fn write_progress(&mut self, claim: &Key, progress: Option<&BackupProgress>) {
         let (resource, patch) = (VOLUME_BACKUP_POLICIES, json!({"status": {"progress": progress}}));
-        self.acts.push(Action::Patch { resource, key: claim.clone(), subresource: "status", patch }.into());
+        self.requests.push(Action::Patch { resource, key: claim.clone(), subresource: "status", patch }.into());
     }
 }

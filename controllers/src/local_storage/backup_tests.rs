@@ -27,8 +27,8 @@ pub(super) fn merge(target: &mut Value, patch: &Value) {
 /// Carries out the plan for an item, and returns it as text.
 pub(super) fn step(caches: &Caches, item: &str) -> String {
     let plan = plan_after(1, caches, &CONTROLLER, item);
-    for act in plan.steps.iter().flat_map(|step| &step.acts) {
-        match &act.action {
+    for request in plan.steps.iter().flat_map(|step| &step.requests) {
+        match &request.action {
             Action::Create { body, .. } => {
                 let mut body = body.clone();
                 body["metadata"]["uid"] = body["metadata"]["name"].clone();
@@ -175,8 +175,8 @@ fn a_later_schedule_is_told_once_how_to_shorten_its_pause() {
     caches.enable_kontiki_api();
     let mut events = Vec::new();
     for _ in 0..4 {
-        let acts = plan_after(1, &caches, &CONTROLLER, CLAIM).steps.into_iter().flat_map(|step| step.acts);
-        events.extend(acts.filter_map(|act| Some(act.on_success?.message)));
+        let requests = plan_after(1, &caches, &CONTROLLER, CLAIM).steps.into_iter().flat_map(|step| step.requests);
+        events.extend(requests.filter_map(|request| Some(request.on_success?.message)));
         step(&caches, CLAIM);
     }
     assert!(events.len() == 1 && events[0].contains("`kontiki volume move -n a data --to n1`"), "{events:?}");

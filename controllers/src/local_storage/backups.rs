@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 
 use super::backup_damage::{SUSPICION, Suspicion};
 use super::backup_objects::{FAILED_EVENT, FAILED_REASON, next_requests, set_ready, set_saved};
-use super::backup_progress::{Headway, LATE, Schedule, age};
+use super::backup_progress::{LATE, Progress, Schedule, age};
 use super::backup_settings::{BackupSettings, Cause};
 use super::volumes::form_of;
 use super::{NodePlan, about, annotation, backup_damage, patch};
@@ -40,11 +40,11 @@ const REQUEST_CHARS_MAX: usize = 100;
 /// So many VolumeBackups of a claim are answered in one plan, so that the node's other work goes on in between.
 const ANSWERS_MAX: usize = 32;
 
-enum Progress {
+enum Stage {
     NotDue,
     /// A default backup has failed, and its next attempt is not due yet.
     BackingOff,
-    Running(Headway),
+    Running(Progress),
     /// With the damage that it has found.
     Saved(Outcome, Option<String>),
 }
@@ -80,29 +80,29 @@ impl NodePlan<'_> {
         let is_requested = !requests.is_empty() || !(annotated.is_empty() || annotated == before.request);
         let cause = if settings.has_default_schedule() && !is_requested { Cause::Default } else { Cause::Asked };
         let verify = requests.iter().any(|it| it.spec.verify);
-        let mut progress = match requests.is_empty() {
+        let mut stage = match requests.is_empty() {
             false => self.run_backup(volume, &settings, Occasion { name: occasion, cause, verify, schedule: None }),
             true => self.run_backup_if_due(volume, &settings, &before, &annotated, cause),
         };
-        match &progress {
-            Ok(Progress::Running(Headway::Late(error))) => progress = Err(error.clone()),
-            Ok(Progress::Running(_)) => {}
+        match &stage {
+            Ok(Stage::Running(Progress::Late(error))) => stage = Err(error.clone()),
+            Ok(Stage::Running(_)) => {}
             _ => self.forget_progress(&settings.key()),
         }
 
         let now = self.now;
         let mut state = State { error: None, failed_request: String::new(), default_failed: None, ..before.clone() };
         let (mut changes, mut event) = (json!({}), None);
-        match progress {
-            Ok(Progress::NotDue) => {}
-            Ok(Progress::Running(Headway::Moving)) if before.error.as_ref().is_some_and(|it| it.starts_with(LATE)) => {}
+        match stage {
+            Ok(Stage::NotDue) => {}
+            Ok(Stage::Running(Progress::Moving)) if before.error.as_ref().is_some_and(|it| it.starts_with(LATE)) => {}
             // Any other error stays until an attempt has succeeded.
-            Ok(Progress::Running(_) | Progress::BackingOff) => return,
-            Ok(Progress::Saved(Outcome { mut backups, warning: problem, .. }, damage)) => {
+            Ok(Stage::Running(_) | Stage::BackingOff) => return,
+            Ok(Stage::Saved(Outcome { mut backups, warning: problem, .. }, damage)) => {
                 backups.truncate(LISTED_MAX);
                 if let Some(saved) = backups.last().filter(|_| !requests.is_empty() && backups == before.backups) {
                     let answers = requests.iter().filter_map(|it| set_saved(it, saved, settings.claim.uid(), now));
-                    return self.acts.extend(answers.take(ANSWERS_MAX));
+                    return self.requests.extend(answers.take(ANSWERS_MAX));
                 }
                 let saved = format!("Saved the backup {}", backups.last().map_or("", |backup| &backup.id));
                 event = Some(match problem {
@@ -130,15 +130,15 @@ impl NodePlan<'_> {
                 self.warn(claim, FAILED_EVENT, error.clone());
                 let answers =
                     requests.iter().filter_map(|it| set_ready(it, (Status::False, FAILED_REASON, &error), now));
-                self.acts.extend(answers.take(ANSWERS_MAX));
+                self.requests.extend(answers.take(ANSWERS_MAX));
                 (state.error, state.failed_request) = (Some(error), annotated);
             }
         }
         if state != before {
             changes[STATE] = json!(state).to_string().into();
-            let mut act = patch(PERSISTENT_VOLUMES, volume, "", json!({"metadata": {"annotations": changes}}));
-            act.on_success = event;
-            self.acts.push(act);
+            let mut update = patch(PERSISTENT_VOLUMES, volume, "", json!({"metadata": {"annotations": changes}}));
+            update.on_success = event;
+            self.requests.push(update);
         }
     }
 
@@ -149,17 +149,17 @@ impl NodePlan<'_> {
         state: &State,
         request: &str,
         cause: Cause,
-    ) -> Result<Progress, String> {
+    ) -> Result<Stage, String> {
         let every = settings.interval()?;
         if cause == Cause::Default {
             // An agent of 0.5.0 would read a directory while it changes.
             if self.report.as_ref().is_some_and(|report| !report.takes_default_backups) {
-                return Ok(Progress::NotDue);
+                return Ok(Stage::NotDue);
             }
             let wait = back_off(state, every.unwrap_or_default(), self.now);
             if !wait.is_zero() {
                 self.plan.wake(wait);
-                return Ok(Progress::BackingOff);
+                return Ok(Stage::BackingOff);
             }
         }
 
@@ -170,7 +170,7 @@ impl NodePlan<'_> {
         });
         if (request.is_empty() || request == state.request) && wait != Some(Duration::ZERO) {
             wait.into_iter().for_each(|wait| self.plan.wake(wait));
-            return Ok(Progress::NotDue);
+            return Ok(Stage::NotDue);
         }
 
         let name = format!("{} {request}", state.ended.map_or(0, Timestamp::as_millisecond));
@@ -180,12 +180,7 @@ impl NodePlan<'_> {
         self.run_backup(volume, settings, Occasion { name, cause, verify: false, schedule })
     }
 
-    fn run_backup(
-        &mut self,
-        volume: &Value,
-        settings: &BackupSettings,
-        occasion: Occasion,
-    ) -> Result<Progress, String> {
+    fn run_backup(&mut self, volume: &Value, settings: &BackupSettings, occasion: Occasion) -> Result<Stage, String> {
         if let Some(loss) = self.loss_of(volume) {
             return Err(loss);
         }
@@ -216,14 +211,14 @@ impl NodePlan<'_> {
         }));
         let key = storage_tasks::key(LOCAL_OWNER, &task);
         match self.want(task) {
-            None => Ok(Progress::Running(self.follow_backup(&claim, &key, schedule))),
+            None => Ok(Stage::Running(self.follow_backup(&claim, &key, schedule))),
             Some(Outcome { error: Some(error), .. }) => Err(error),
             Some(outcome) if outcome.backups.is_empty() => {
                 Err(format!("node {} reports no backup: read its log", self.name))
             }
             Some(outcome) => {
                 let damage = self.report.as_ref().and_then(|report| report.progress.get(&key)?.damage.clone());
-                Ok(Progress::Saved(outcome, damage))
+                Ok(Stage::Saved(outcome, damage))
             }
         }
     }

@@ -48,7 +48,7 @@ impl NodePlan<'_> {
                 let old = present.swap_remove(index);
                 let published = CSIStorageCapacity::of(&old);
                 if (bytes(published.capacity()), bytes(published.maximum_volume_size())) != (free, maximum) {
-                    self.acts.push(patch(CSI_STORAGE_CAPACITIES, &old, "", body));
+                    self.requests.push(patch(CSI_STORAGE_CAPACITIES, &old, "", body));
                 }
                 continue;
             }
@@ -62,9 +62,9 @@ impl NodePlan<'_> {
             }));
             new.storage_class_name().set_json(class);
             new.node_topology().set_json(json!({"matchLabels": {HOSTNAME: self.name}}));
-            self.acts.push(Action::Create { resource: CSI_STORAGE_CAPACITIES, body }.into());
+            self.requests.push(Action::Create { resource: CSI_STORAGE_CAPACITIES, body }.into());
         }
-        self.acts.extend(
+        self.requests.extend(
             present.iter().map(|unused| delete(CSI_STORAGE_CAPACITIES, unused, "its node does not offer the class")),
         );
     }

@@ -58,7 +58,7 @@ pub(super) fn explain(caches: &Caches, key: &Key) -> Plan {
     match kind.as_ref().map(|kind| sources::of(caches, &claim, kind)) {
         Ok(Ok(Some(Fill { node: Some(node), .. }))) => {
             if annotation(&claim, SELECTED_NODE) != node {
-                plan.act(patch(
+                plan.request(patch(
                     PERSISTENT_VOLUME_CLAIMS,
                     &claim,
                     "",
@@ -148,7 +148,7 @@ impl NodePlan<'_> {
             (Err(why), _) => {
                 let change = json!({"metadata": {"annotations": {SELECTED_NODE: null}}});
                 let message = format!("node {} cannot have the volume: {why}; the pod is scheduled again", self.name);
-                return self.acts.push(patch(PERSISTENT_VOLUME_CLAIMS, claim, "", change).say(warning(
+                return self.requests.push(patch(PERSISTENT_VOLUME_CLAIMS, claim, "", change).say(warning(
                     &about(claim),
                     FAILED,
                     message,
@@ -182,7 +182,7 @@ impl NodePlan<'_> {
                 Some(_) => {}
             }
         }
-        self.acts.push(create_volume(claim, body));
+        self.requests.push(create_volume(claim, body));
     }
 
     /// Any change on the node leads here, so the clock decides when progress is worth an Event.

@@ -17,7 +17,7 @@ use super::{annotation, delete, json_of, patch, reporting_nodes};
 use crate::framework::Context;
 use crate::framework::caches::Caches;
 use crate::framework::caches::resources::{CSI_DRIVERS, STORAGE_CLASSES};
-use crate::framework::plan::{Act, Action, Pace, Plan};
+use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest};
 
 pub(super) const DEFAULT: &str = "local";
 /// The name of k3s' class, which also has plain directories.
@@ -89,7 +89,7 @@ pub(super) fn ensure_driver(caches: &Caches) -> Plan {
                 "attachRequired": false, "storageCapacity": true, "fsGroupPolicy": "File", "volumeLifecycleModes": ["Persistent"],
             },
         });
-        plan.act(Action::Create { resource: CSI_DRIVERS, body });
+        plan.request(Action::Create { resource: CSI_DRIVERS, body });
     }
     plan
 }
@@ -128,23 +128,23 @@ pub(super) fn create(caches: &Caches) -> Plan {
             "provisioner": DRIVER, "parameters": {TYPE: kind}, "reclaimPolicy": "Delete",
             "volumeBindingMode": WAIT_FOR_FIRST_CONSUMER, "allowVolumeExpansion": true,
         });
-        plan.act(Action::Create { resource: STORAGE_CLASSES, body });
+        plan.request(Action::Create { resource: STORAGE_CLASSES, body });
     }
     plan
 }
 
 /// Removes the built-in classes if they are disabled, and lets a user's default class win for as long as there is one.
 pub(super) fn adjust(caches: &Caches) -> Plan {
-    let mut acts: Vec<Act> = Vec::new();
+    let mut requests: Vec<PlannedRequest> = Vec::new();
     for class in ours(caches).iter().filter(|&class| view::metadata(class).labels().get(BUILT_IN) == Some("true")) {
         if caches.is_disabled(Component::LocalStorage) {
-            acts.push(delete(STORAGE_CLASSES, class, "--disable names local-storage"));
+            requests.push(delete(STORAGE_CLASSES, class, "--disable names local-storage"));
         } else if view::metadata(class).name() == DEFAULT {
             let yields = has_other_default(caches);
             let is_due =
                 if yields { annotation(class, IS_DEFAULT) == "true" } else { !annotation(class, YIELDED).is_empty() };
             if is_due {
-                acts.push(patch(
+                requests.push(patch(
                     STORAGE_CLASSES,
                     class,
                     "",
@@ -154,6 +154,6 @@ pub(super) fn adjust(caches: &Caches) -> Plan {
         }
     }
     let mut plan = Plan::default();
-    plan.step(Pace::Together, acts);
+    plan.step(Concurrency::Together, requests);
     plan
 }

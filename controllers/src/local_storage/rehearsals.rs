@@ -102,8 +102,8 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Plan {
         plan.wake(LOOK_PERIOD);
     }
     pass.summarise(&mut status, scope, now);
-    if let Some(act) = patch_status(BACKUP_REHEARSALS, &object, &object.status, &Some(status)) {
-        plan.act(act);
+    if let Some(request) = patch_status(BACKUP_REHEARSALS, &object, &object.status, &Some(status)) {
+        plan.request(request);
     }
     plan
 }

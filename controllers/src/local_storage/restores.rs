@@ -33,7 +33,7 @@ use crate::framework::caches::resources::{
     STORAGE_CLASSES, VOLUME_BACKUP_POLICIES, VOLUME_BACKUPS, VOLUME_RESTORES,
 };
 use crate::framework::caches::{Caches, decode, mentions};
-use crate::framework::plan::{Act, Pace, Plan, merge_diff};
+use crate::framework::plan::{Concurrency, Plan, PlannedRequest, merge_diff};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
 use crate::shared::storage_objects::{delete, get, is_deleting, patch};
 
@@ -107,7 +107,7 @@ struct Restore<'a> {
     spec: &'a VolumeRestoreSpec,
     status: VolumeRestoreStatus,
     /// These do not depend on each other.
-    acts: Vec<Act>,
+    requests: Vec<PlannedRequest>,
 }
 
 fn reconcile(context: &Context<'_>, item: &Item) -> Plan {
@@ -120,14 +120,14 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Plan {
     }
     let (before, is_cancelled) = (object.status.clone().unwrap_or_default(), is_deleting(&json));
     let (name, uid) = (&*item.key.name, view::metadata(&json).uid());
-    let mut work = Restore { caches, now, name, uid, spec: &object.spec, status: before.clone(), acts: Vec::new() };
+    let mut work = Restore { caches, now, name, uid, spec: &object.spec, status: before.clone(), requests: Vec::new() };
     let has_ended = object.has_ended() || (is_cancelled && before.step.is_none());
     if object.finalizers().iter().any(|it| it == FINALIZER) == has_ended {
         let others = object.finalizers().iter().map(String::as_str).filter(|it| *it != FINALIZER);
         let finalizers = Vec::from_iter(others.chain((!has_ended).then_some(FINALIZER)));
         // None can be added to an object that is being deleted.
         if has_ended || !is_cancelled {
-            plan.act(patch(VOLUME_RESTORES, &json, "", json!({"metadata": {"finalizers": finalizers}})));
+            plan.request(patch(VOLUME_RESTORES, &json, "", json!({"metadata": {"finalizers": finalizers}})));
             return plan;
         }
     }
@@ -135,7 +135,7 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Plan {
         match KEPT.checked_sub(work.step_age()) {
             Some(left) => plan.wake(left),
             None if is_cancelled => {}
-            None => plan.act(delete(VOLUME_RESTORES, &json, "it has ended, and expired")),
+            None => plan.request(delete(VOLUME_RESTORES, &json, "it has ended, and expired")),
         }
         return plan;
     }
@@ -152,7 +152,7 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Plan {
         None => work.advance(),
     };
     work.record(turn);
-    plan.step(Pace::Together, std::mem::take(&mut work.acts));
+    plan.step(Concurrency::Together, std::mem::take(&mut work.requests));
     if work.is_news(&before) {
         work.status.update_time = Some(Time::in_seconds(now));
         let change = json!({"status": merge_diff::between(&object.status, &Some(work.status))});
@@ -185,7 +185,7 @@ impl Restore<'_> {
 
     fn record(&mut self, turn: Result<Turn, String>) {
         let turn = turn.unwrap_or_else(|error| {
-            self.acts.clear();
+            self.requests.clear();
             self.status.error = Some(error);
             Turn::Next(if self.status.volumes.is_empty() { Step::Failed } else { Step::Undoing })
         });

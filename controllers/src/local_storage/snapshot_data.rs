@@ -45,7 +45,7 @@ impl NodePlan<'_> {
                 self.report.as_ref().is_some_and(|it| handle.as_ref().is_some_and(|own| !it.deleted.contains(own)));
             let deletes = takes_data_along(content, all);
             if !(has_data && deletes) {
-                self.acts.extend(let_go(VOLUME_SNAPSHOT_CONTENTS, content, FINALIZER));
+                self.requests.extend(let_go(VOLUME_SNAPSHOT_CONTENTS, content, FINALIZER));
             }
             return handle.filter(|_| deletes);
         }
@@ -61,7 +61,7 @@ impl NodePlan<'_> {
                 "creationTime": i64::try_from(self.now.as_nanosecond()).ok(), "restoreSize": annotation(content, SIZE).parse::<u64>().ok(),
             }),
         };
-        self.acts.push(patch(VOLUME_SNAPSHOT_CONTENTS, content, "status", json!({"status": status})));
+        self.requests.push(patch(VOLUME_SNAPSHOT_CONTENTS, content, "status", json!({"status": status})));
         None
     }
 

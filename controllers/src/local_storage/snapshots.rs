@@ -27,7 +27,7 @@ use crate::framework::caches::resources::{
     PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES, VOLUME_SNAPSHOT_CLASSES, VOLUME_SNAPSHOT_CONTENTS,
     VOLUME_SNAPSHOTS,
 };
-use crate::framework::plan::{Action, Confirm, Plan, key_of, normal, warning};
+use crate::framework::plan::{Action, Plan, Precondition, key_of, normal, warning};
 use crate::shared::storage_objects::{capacity, get, is_deleting, let_go};
 
 const IS_DEFAULT: &str = "snapshot.storage.kubernetes.io/is-default-class";
@@ -56,13 +56,14 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Plan {
         Some(content) if VolumeSnapshotContent::of(&content).spec().driver() != DRIVER => return plan,
         Some(content) if VolumeSnapshotContent::of(&content).spec().volume_snapshot_ref().uid().is_empty() => {
             let change = json!({"spec": {"volumeSnapshotRef": {"uid": view::metadata(&snapshot).uid()}}});
-            plan.act(patch(VOLUME_SNAPSHOT_CONTENTS, &content, "", change));
+            plan.request(patch(VOLUME_SNAPSHOT_CONTENTS, &content, "", change));
             return plan;
         }
         Some(content) => status_from(&content),
         None => match new_content(caches, &snapshot) {
             Ok(body) => {
-                body.into_iter().for_each(|body| plan.act(Action::Create { resource: VOLUME_SNAPSHOT_CONTENTS, body }));
+                body.into_iter()
+                    .for_each(|body| plan.request(Action::Create { resource: VOLUME_SNAPSHOT_CONTENTS, body }));
                 return plan;
             }
             Err(why) => {
@@ -78,14 +79,14 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Plan {
         || old.bound_volume_snapshot_content_name() != new.bound_volume_snapshot_content_name()
         || old.error().message().unwrap_or_default() != error
     {
-        let mut act = patch(VOLUME_SNAPSHOTS, &snapshot, "status", json!({"status": status}));
-        act.on_success = match error {
+        let mut request = patch(VOLUME_SNAPSHOTS, &snapshot, "status", json!({"status": status}));
+        request.on_success = match error {
             "" => {
                 new.ready_to_use().then(|| normal(&about(&snapshot), "SnapshotReady", "The snapshot is ready to use"))
             }
             error => Some(warning(&about(&snapshot), "SnapshotFailed", error)),
         };
-        plan.act(act);
+        plan.request(request);
     }
     plan
 }
@@ -182,14 +183,18 @@ pub(super) fn reconcile_content(context: &Context<'_>, key: &Key) -> Plan {
         let_go(VOLUME_SNAPSHOT_CONTENTS, &content, FINALIZER)
             .into_iter()
             .filter(|_| !is_placed)
-            .for_each(|act| plan.act(act));
+            .for_each(|request| plan.request(request));
     } else if has_lost && spec.deletion_policy() == "Delete" {
-        plan.act(Action::Confirm(Confirm::Absent {
+        plan.request(Action::Confirm(Precondition::Absent {
             resource: VOLUME_SNAPSHOTS,
             key: key_of(reference),
             uid: Some(uid.to_owned()),
         }));
-        plan.act(delete(VOLUME_SNAPSHOT_CONTENTS, &content, "its VolumeSnapshot is gone, and its policy is Delete"));
+        plan.request(delete(
+            VOLUME_SNAPSHOT_CONTENTS,
+            &content,
+            "its VolumeSnapshot is gone, and its policy is Delete",
+        ));
     } else if !is_placed {
         match place(caches, spec.source()) {
             Some(annotations) => {
@@ -197,7 +202,7 @@ pub(super) fn reconcile_content(context: &Context<'_>, key: &Key) -> Plan {
                 finalizers.retain(|finalizer| *finalizer != FINALIZER);
                 finalizers.push(FINALIZER);
                 let change = json!({"metadata": {"annotations": annotations, "finalizers": finalizers}});
-                plan.act(patch(VOLUME_SNAPSHOT_CONTENTS, &content, "", change));
+                plan.request(patch(VOLUME_SNAPSHOT_CONTENTS, &content, "", change));
             }
             None => {
                 let why = "no node has its source: give a local volume's handle, or a snapshot's as `kontiki volume list` shows it";

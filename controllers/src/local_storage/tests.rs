@@ -28,8 +28,8 @@ fn claim(name: &str, size: &str) -> Value {
 /// Plans for an item, shows the caches what that creates, and returns the plan as text.
 fn run(caches: &Caches, item: &str) -> String {
     let plan = plan_for(caches, &CONTROLLER, item);
-    for act in plan.steps.iter().flat_map(|step| &step.acts) {
-        if let Action::Create { body, .. } = &act.action {
+    for request in plan.steps.iter().flat_map(|step| &step.requests) {
+        if let Action::Create { body, .. } = &request.action {
             see(caches, body.clone());
         }
     }

@@ -184,7 +184,7 @@ impl NodePlan<'_> {
             conditions.extend(loss.map(|(reason, message)| {
                 json!({"type": NODE_LOST, "status": "True", "reason": reason, "message": message, "lastTransitionTime": now})
             }));
-            self.acts.push(patch(
+            self.requests.push(patch(
                 PERSISTENT_VOLUME_CLAIMS,
                 claim,
                 "status",
@@ -218,7 +218,7 @@ impl NodePlan<'_> {
         if self.report.as_ref().is_some_and(|report| trash::is_disposed_of(report, volume)) {
             match is_deleting(volume) {
                 true => self.let_go(volume),
-                false => self.acts.push(delete(PERSISTENT_VOLUMES, volume, "its node has reclaimed its data")),
+                false => self.requests.push(delete(PERSISTENT_VOLUMES, volume, "its node has reclaimed its data")),
             }
         } else if self.is_unreachable() {
             let message =
@@ -231,7 +231,7 @@ impl NodePlan<'_> {
 
     /// Removes the finalizer of a volume that is being deleted.
     fn let_go(&mut self, volume: &Value) {
-        self.acts.extend(let_go(PERSISTENT_VOLUMES, volume, FINALIZER));
+        self.requests.extend(let_go(PERSISTENT_VOLUMES, volume, FINALIZER));
     }
 
     /// First raises the volume's capacity, then asks the node to grow it.
@@ -262,7 +262,7 @@ impl NodePlan<'_> {
                 "conditions": conditions,
             })
         };
-        self.acts.push(patch(PERSISTENT_VOLUME_CLAIMS, claim, "status", json!({"status": change})));
+        self.requests.push(patch(PERSISTENT_VOLUME_CLAIMS, claim, "status", json!({"status": change})));
     }
 
     fn raise_capacity(&mut self, volume: &Value, claim: &Value, request: &Value) {
@@ -278,11 +278,11 @@ impl NodePlan<'_> {
         // Whoever sees the larger volume must see what was allocated to its claim.
         if bytes(storage(Claim::of(claim).status().allocated_resources())) != bytes(request) {
             let status = json!({"allocatedResources": {"storage": request}, "allocatedResourceStatuses": null});
-            return self.acts.push(patch(PERSISTENT_VOLUME_CLAIMS, claim, "status", json!({"status": status})));
+            return self.requests.push(patch(PERSISTENT_VOLUME_CLAIMS, claim, "status", json!({"status": status})));
         }
         let message = format!("Growing the volume to {}", request.as_str().unwrap_or_default());
         let event = normal(&about(claim), "Resizing", message);
-        self.acts.push(
+        self.requests.push(
             patch(PERSISTENT_VOLUMES, volume, "", json!({"spec": {"capacity": {"storage": request}}})).say(event),
         );
     }

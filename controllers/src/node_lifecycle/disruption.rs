@@ -19,7 +19,7 @@ use k8s_openapi::api::core::v1::{Node, Taint};
 use serde_json::json;
 
 use super::{patch, taints};
-use crate::framework::plan::{Act, Pace, Plan};
+use crate::framework::plan::{Concurrency, Plan, PlannedRequest};
 use crate::node_health::{awaits_eviction, evicting, readiness, ready_condition};
 
 /// `--node-eviction-rate` of kube-controller-manager, as an interval.
@@ -64,8 +64,8 @@ pub(super) fn reconcile(view: &View<'_>) -> Plan {
     let counted: Vec<&Observed> = view.nodes.iter().filter(|one| is_counted(&one.node)).collect();
     if !counted.is_empty() && counted.iter().all(|one| readiness(&one.node) != "True") {
         let tainted = view.nodes.iter().filter(|one| evicting(&one.node).is_some());
-        let acts = tainted.map(|one| set_taints(&one.node, &taints::without_eviction(&one.node)));
-        plan.step(Pace::Together, acts.collect());
+        let requests = tainted.map(|one| set_taints(&one.node, &taints::without_eviction(&one.node)));
+        plan.step(Concurrency::Together, requests.collect());
         return plan;
     }
     // Nodes get a whole grace period after this master began to watch, and after the first of them came back from a full disruption.
@@ -78,7 +78,7 @@ pub(super) fn reconcile(view: &View<'_>) -> Plan {
     let healthy: Vec<&Node> = counted.iter().filter(|one| view.is_healthy(one)).map(|one| &one.node).collect();
     let first_back = healthy.iter().copied().min_by_key(|node| transition(node));
     let first_back = first_back.filter(|_| healthy.len() * 2 <= counted.len());
-    let mut acts = Vec::new();
+    let mut requests = Vec::new();
     for nodes in zones.values() {
         let waiting = nodes.iter().filter_map(|one| Some((awaits_eviction(&one.node)?, &one.node)));
         let (booting, waiting): (Vec<_>, Vec<_>) =
@@ -90,12 +90,12 @@ pub(super) fn reconcile(view: &View<'_>) -> Plan {
             continue;
         };
         match view.interval(nodes).filter(|_| may_evict).map(|interval| view.time_left(nodes, interval)) {
-            Some(Duration::ZERO) => acts.push(set_taints(node, &taints::with_eviction(node, &taint.key, view.now))),
+            Some(Duration::ZERO) => requests.push(set_taints(node, &taints::with_eviction(node, &taint.key, view.now))),
             Some(left) => plan.wake(left),
             None => plan.wake(view.grace / 2),
         }
     }
-    plan.step(Pace::Together, acts);
+    plan.step(Concurrency::Together, requests);
     plan
 }
 
@@ -164,7 +164,7 @@ fn zone(node: &Node) -> [&str; 2] {
     [REGION, ZONE].map(|keys| keys.iter().find_map(label).map_or("", String::as_str))
 }
 
-fn set_taints(node: &Node, taints: &[Taint]) -> Act {
+fn set_taints(node: &Node, taints: &[Taint]) -> PlannedRequest {
     patch(node, json!({"spec": {"taints": taints}}), "").into()
 }
 

@@ -9,10 +9,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::json;
 
 use super::View;
+use super::liveness::NodeLiveness;
 use super::mobility::{Mobility, has_identity};
-use super::standing::Standing;
 use crate::framework::plan::merge_diff::json as to_json;
-use crate::framework::plan::{Act, Pace, Plan, normal, warning};
+use crate::framework::plan::{Concurrency, Plan, PlannedRequest, normal, warning};
 use crate::meta;
 use crate::node_health::{NOT_READY, is_evicting, no_execute, readiness};
 use crate::pod_digest::PodDigest;
@@ -31,16 +31,16 @@ const WAKE_MAX: Duration = Duration::from_hours(24);
 
 /// A pod gets its condition before it is deleted, so that a Job can tell an eviction from a failure. One that has the condition
 /// is deleted in the first step: a pod whose status cannot be written does not hold up the others.
-pub(super) fn plan(plan: &mut Plan, view: &View<'_>, standing: &Standing, mobility: &dyn Fn(&Pod) -> Mobility) {
+pub(super) fn plan(plan: &mut Plan, view: &View<'_>, liveness: &NodeLiveness, mobility: &dyn Fn(&Pod) -> Mobility) {
     let (mut first, mut second) = (Vec::new(), Vec::new());
     for pod in view.pods {
         let digest = PodDigest::new(pod);
         if digest.is_finished() && digest.deletion.is_none() {
             continue;
         }
-        let unready = not_ready(view, standing, pod, &digest);
+        let unready = not_ready(view, liveness, pod, &digest);
         let mut status = None;
-        let due = if digest.deletion.is_some() { Due::Never } else { due(view, standing, pod, mobility) };
+        let due = if digest.deletion.is_some() { Due::Never } else { due(view, liveness, pod, mobility) };
         match due {
             _ if view.gives_up_named && has_identity(pod) && readiness(view.node) == "Unknown" => {
                 first.push(delete_now(pod, &Evidence::injected_bug()).into());
@@ -56,15 +56,18 @@ pub(super) fn plan(plan: &mut Plan, view: &View<'_>, standing: &Standing, mobili
         }
         let only_unready = |pod: &Pod| json!({"conditions": to_json(&conditions(pod).collect::<Vec<_>>())});
         if let Some(status) = status.or_else(|| unready.as_ref().map(only_unready)) {
-            let act = Act::from(patch_status(pod, &status));
+            let request = PlannedRequest::from(patch_status(pod, &status));
             let about = meta::reference("v1", "Pod", &pod.metadata);
-            let act =
-                if unready.is_some() { act.say(warning(&about, "NodeNotReady", "Node is not ready")) } else { act };
-            first.push(act);
+            let request = if unready.is_some() {
+                request.say(warning(&about, "NodeNotReady", "Node is not ready"))
+            } else {
+                request
+            };
+            first.push(request);
         }
     }
-    plan.step(Pace::Together, first);
-    plan.step(Pace::Together, second);
+    plan.step(Concurrency::Together, first);
+    plan.step(Concurrency::Together, second);
 }
 
 fn conditions(pod: &Pod) -> impl Iterator<Item = &PodCondition> {
@@ -75,10 +78,10 @@ fn is_marked(pod: &Pod) -> bool {
     conditions(pod).any(|it| it.type_ == DISRUPTION_TARGET && it.reason.as_deref() == Some(BY_TAINT))
 }
 
-fn evict(pod: &Pod) -> Act {
+fn evict(pod: &Pod) -> PlannedRequest {
     let about = meta::reference("v1", "Pod", &pod.metadata);
     let message = format!("Marking for deletion Pod {}", meta::key(&pod.metadata));
-    Act::from(delete_gracefully(pod, "its node has a NoExecute taint")).say(normal(
+    PlannedRequest::from(delete_gracefully(pod, "its node has a NoExecute taint")).say(normal(
         &about,
         "TaintManagerEviction",
         message,
@@ -86,8 +89,8 @@ fn evict(pod: &Pod) -> Act {
 }
 
 /// The pod as not ready, if it still counts as ready on a node that is not.
-fn not_ready(view: &View<'_>, standing: &Standing, pod: &Pod, digest: &PodDigest) -> Option<Pod> {
-    let is_node_ready = readiness(view.node) == "True" && !matches!(standing, Standing::Lost(_));
+fn not_ready(view: &View<'_>, liveness: &NodeLiveness, pod: &Pod, digest: &PodDigest) -> Option<Pod> {
+    let is_node_ready = readiness(view.node) == "True" && !matches!(liveness, NodeLiveness::Lost(_));
     if is_node_ready || digest.ready_since.is_none() {
         return None;
     }
@@ -106,7 +109,7 @@ enum Due {
 }
 
 /// When the first of the node's NoExecute taints drives the pod away.
-fn due(view: &View<'_>, standing: &Standing, pod: &Pod, mobility: &dyn Fn(&Pod) -> Mobility) -> Due {
+fn due(view: &View<'_>, liveness: &NodeLiveness, pod: &Pod, mobility: &dyn Fn(&Pod) -> Mobility) -> Due {
     let wait = |taint: &Taint| {
         let stay = toleration(view, pod, taint)?;
         if !is_evicting(taint) {
@@ -114,10 +117,10 @@ fn due(view: &View<'_>, standing: &Standing, pod: &Pod, mobility: &dyn Fn(&Pod) 
         }
 
         // The agent itself reports that it is not ready. A previous leader's taint for silence counts only with a new verdict.
-        let is_certain = match standing {
+        let is_certain = match liveness {
             _ if taint.key == NOT_READY => true,
-            Standing::Lost(verdict) => verdict.is_confirmed(),
-            Standing::Renewing | Standing::Suspected => return None,
+            NodeLiveness::Lost(verdict) => verdict.is_confirmed(),
+            NodeLiveness::Renewing | NodeLiveness::Suspected => return None,
         };
         let patient = if stay == DEFAULT_TOLERATION { KUBERNETES_TOLERATION } else { stay };
         let left = time_left(view, pod, taint, if is_certain { stay } else { patient });

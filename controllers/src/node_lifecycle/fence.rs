@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{Pod, Taint};
 use kontiki_api::fence::CONDITION;
 
 use super::eviction::deciding_toleration;
-use crate::framework::plan::{Act, Pace, Plan, normal, warning};
+use crate::framework::plan::{Concurrency, Plan, PlannedRequest, normal, warning};
 use crate::meta;
 use crate::node_health::{NO_EXECUTE, UNREACHABLE};
 use crate::pod_digest::{PodDigest, condition};
@@ -51,22 +51,22 @@ pub(super) fn plan(plan: &mut Plan, view: &View<'_>) {
     let Some(wait) = wait.filter(|_| !(marked.is_empty() && others.is_empty())) else { return };
     let Some(evidence) = Evidence::of_fence(plan, view.lease_age, wait) else { return };
     if !marked.is_empty() {
-        plan.act(confirm(view.lease));
+        plan.request(confirm(view.lease));
         let fail = |pod: &&Pod| forced_deletion::fail(pod, disrupted(pod, "DeletionByFence", MESSAGE, view.now));
-        plan.step(Pace::Together, marked.iter().filter_map(fail).map(Act::from).collect());
+        plan.step(Concurrency::Together, marked.iter().filter_map(fail).map(PlannedRequest::from).collect());
         let say = |pod: &Pod| normal(&meta::reference("v1", "Pod", &pod.metadata), "Fenced", MESSAGE);
         plan.step(
-            Pace::Together,
-            marked.iter().map(|pod| Act::from(delete_now(pod, &evidence)).say(say(pod))).collect(),
+            Concurrency::Together,
+            marked.iter().map(|pod| PlannedRequest::from(delete_now(pod, &evidence)).say(say(pod))).collect(),
         );
     }
     if others.is_empty() {
         return;
     }
     if (view.has_healthy_node)() {
-        plan.act(confirm(view.lease));
+        plan.request(confirm(view.lease));
         plan.step(
-            Pace::Together,
+            Concurrency::Together,
             others.iter().map(|pod| delete_gracefully(pod, "its fence has expired").into()).collect(),
         );
     } else {

@@ -4,7 +4,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, Taint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::standing::Standing;
+use super::liveness::NodeLiveness;
 use crate::node_health::{
     NO_EXECUTE, NO_SCHEDULE, NOT_READY, UNREACHABLE, evicting, is_evicting, of_readiness, taints_of,
 };
@@ -24,9 +24,9 @@ const OF_CONDITIONS: [(&str, &str); 5] = [
 
 /// All taints the node should have, others' included. `None`: it has them. A NoExecute taint is kept, exchanged or removed here,
 /// but first added by [`super::disruption`].
-pub(super) fn wanted(node: &Node, standing: &Standing, now: Timestamp) -> Option<Vec<Taint>> {
+pub(super) fn wanted(node: &Node, liveness: &NodeLiveness, now: Timestamp) -> Option<Vec<Taint>> {
     let present = node.spec.as_ref().and_then(|spec| spec.taints.clone()).unwrap_or_default();
-    let ours = ours(node, standing);
+    let ours = ours(node, liveness);
     let is = |taint: &Taint, (key, effect): &(&str, &str)| taint.key == *key && taint.effect == *effect;
     let managed = |taint: &Taint| {
         let is_known = [NOT_READY, UNREACHABLE, UNSCHEDULABLE].contains(&taint.key.as_str())
@@ -46,12 +46,12 @@ pub(super) fn wanted(node: &Node, standing: &Standing, now: Timestamp) -> Option
     (taints != present).then_some(taints)
 }
 
-fn ours(node: &Node, standing: &Standing) -> Vec<(&'static str, &'static str)> {
+fn ours(node: &Node, liveness: &NodeLiveness) -> Vec<(&'static str, &'static str)> {
     let mut ours = Vec::new();
     if let Some(key) = of_readiness(node) {
         ours.push((key, NO_SCHEDULE));
         ours.extend(evicting(node).map(|_| (key, NO_EXECUTE)));
-    } else if let Standing::Suspected = standing {
+    } else if let NodeLiveness::Suspected = liveness {
         ours.push((UNREACHABLE, NO_SCHEDULE));
     }
     let conditions = node.status.as_ref().and_then(|status| status.conditions.as_ref());

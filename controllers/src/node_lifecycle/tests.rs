@@ -161,7 +161,8 @@ fn a_ready_pod_of_a_lost_node_is_ready_no_more() {
 fn the_pods_become_unready_in_the_same_plan_as_their_node() {
     let given = node("True", "") + &pod("p", "", "").replace("status: 'False'", "status: 'True'");
     let plan = crate::testing::plan_after(10, &caches(&given), &CONTROLLER, "nodes n1");
-    let requests = Vec::from_iter(plan.steps.iter().flat_map(|step| &step.acts).map(|act| act.action.to_string()));
+    let requests =
+        Vec::from_iter(plan.steps.iter().flat_map(|step| &step.requests).map(|request| request.action.to_string()));
     assert!(requests[0].starts_with("patch nodes/status n1") && requests[1].starts_with("patch pods/status a/p"));
 }
 
@@ -266,7 +267,7 @@ fn a_node_that_cannot_start_pods_gets_one_taint_that_evicts_nothing() {
     for (ready, evicts) in [("True", false), ("False", true)] {
         let conditions = json!([{"type": "Ready", "status": ready}, {"type": "PodStartFailing", "status": "True"}]);
         let mut node: super::Node = serde_json::from_value(json!({"status": {"conditions": conditions}})).unwrap();
-        let taints = super::taints::wanted(&node, &super::Standing::Renewing, jiff::Timestamp::UNIX_EPOCH).unwrap();
+        let taints = super::taints::wanted(&node, &super::NodeLiveness::Renewing, jiff::Timestamp::UNIX_EPOCH).unwrap();
         let names: Vec<String> = taints.iter().map(|taint| format!("{}:{}", taint.key, taint.effect)).collect();
         assert_eq!(names, ["node.kubernetes.io/not-ready:NoSchedule"]);
         node.spec.get_or_insert_default().taints = Some(taints);

@@ -84,20 +84,20 @@ pub(super) fn bind(context: &Context<'_>, claim: &ClaimView, volume: &VolumeView
     let mut plan = Plan::default();
     let (wanted, offered) = (&claim.facts, &volume.facts);
     if offered.claim.is_none() {
-        plan.act(reserve(context, &offered.name, offered.revision, wanted));
+        plan.request(reserve(context, &offered.name, offered.revision, wanted));
         return plan;
     }
     if !volume.has_claim_uid() {
         // A user has reserved it, so it does not get the annotation.
         let spec = Unstructured::of(&wanted.reservation(offered.revision)).spec().to_json();
-        plan.act(patch_volume(offered, json!({"spec": spec})));
+        plan.request(patch_volume(offered, json!({"spec": spec})));
         return plan;
     }
     if offered.phase != "Bound" {
-        plan.act(patch_volume(offered, phase(context, "Bound", None)));
+        plan.request(patch_volume(offered, phase(context, "Bound", None)));
     } else if !wanted.is_bound() {
         // Changes nothing, and ends the plan if the cache is behind.
-        plan.act(patch_volume(offered, json!({})));
+        plan.request(patch_volume(offered, json!({})));
     }
     if !wanted.is_bound() {
         let mut annotations = json!({BIND_COMPLETED: "yes"});
@@ -105,9 +105,9 @@ pub(super) fn bind(context: &Context<'_>, claim: &ClaimView, volume: &VolumeView
             annotations[BOUND_BY_CONTROLLER] = "yes".into();
         }
         let change = json!({"metadata": {"annotations": annotations}, "spec": {"volumeName": offered.name}});
-        plan.act(patch_claim(wanted, change));
+        plan.request(patch_claim(wanted, change));
     } else if let Some(status) = bound_status(claim, volume) {
-        plan.act(patch_claim(wanted, json!({"status": status})));
+        plan.request(patch_claim(wanted, json!({"status": status})));
     } else {
         expand(&mut plan, claim, volume);
     }
@@ -143,7 +143,7 @@ fn expand(plan: &mut Plan, claim: &ClaimView, volume: &VolumeView) {
     let is_in_tree = volume.object.spec.as_ref().is_some_and(|spec| spec.csi.is_none());
     match &volume.facts.csi {
         Some(csi) if is_in_tree && annotation(&claim.object.metadata, RESIZER) != Some(csi.driver.as_str()) => {
-            plan.act(patch_claim(&claim.facts, json!({"metadata": {"annotations": {RESIZER: csi.driver}}})));
+            plan.request(patch_claim(&claim.facts, json!({"metadata": {"annotations": {RESIZER: csi.driver}}})));
         }
         None if volume.annotation(PROVISIONED_BY).is_none() => {
             plan.events.push(warning(&claim.reference(), "VolumeResizeFailed", NOT_EXPANDABLE));

@@ -16,7 +16,7 @@ use crate::framework::Context;
 use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES};
 use crate::framework::caches::storage::volume_of;
 use crate::framework::caches::{Digest, decode};
-use crate::framework::plan::{Act, Action, Confirm, Plan, normal, warning};
+use crate::framework::plan::{Action, Plan, PlannedRequest, Precondition, normal, warning};
 
 /// On a claim: the provisioner that is to create its volume. Provisioners read one or the other.
 const PROVISIONER: [&str; 2] =
@@ -51,14 +51,14 @@ fn keep_bound(context: &Context<'_>, claim: &ClaimView) -> Plan {
         }
         _ if claim.facts.phase == "Lost" => return plan,
         Some(volume) => {
-            plan.act(patch_volume(&volume.facts, json!({})));
+            plan.request(patch_volume(&volume.facts, json!({})));
             ("ClaimMisbound", "Two claims are bound to the same volume, this one is bound incorrectly")
         }
         None if name.is_empty() => {
             ("ClaimLost", "Bound claim has lost reference to PersistentVolume. Data on the volume is lost!")
         }
         None => {
-            plan.act(Action::Confirm(Confirm::Absent {
+            plan.request(Action::Confirm(Precondition::Absent {
                 resource: PERSISTENT_VOLUMES,
                 key: Key::new("", name),
                 uid: None,
@@ -68,7 +68,7 @@ fn keep_bound(context: &Context<'_>, claim: &ClaimView) -> Plan {
     };
     let status = json!({"phase": "Lost", "accessModes": null, "capacity": null});
     let lose = patch_claim(&claim.facts, json!({"status": status}));
-    plan.act(Act::from(lose).say(warning(&claim.reference(), reason, message)));
+    plan.request(PlannedRequest::from(lose).say(warning(&claim.reference(), reason, message)));
     plan
 }
 
@@ -129,7 +129,7 @@ fn find_volume(context: &Context<'_>, claim: &ClaimView) -> Plan {
         return plan;
     }
     if let Some(default) = facts.wants_default_class.then(|| default_class(context)).flatten() {
-        plan.act(patch_claim(facts, json!({"spec": {"storageClassName": default}})));
+        plan.request(patch_claim(facts, json!({"spec": {"storageClassName": default}})));
         return plan;
     }
     let advice = || match pool.largest().filter(|largest| *largest < facts.request.bytes) {
@@ -223,7 +223,7 @@ fn provision(claim: &ClaimView, class: &StorageClass, advice: &str) -> Plan {
     if PROVISIONER.iter().any(|key| annotation(&claim.object.metadata, key) != Some(provisioner)) {
         let annotations = serde_json::Map::from_iter(PROVISIONER.map(|key| (key.to_owned(), json!(provisioner))));
         let mut plan = Plan::default();
-        plan.act(patch_claim(&claim.facts, json!({"metadata": {"annotations": annotations}})));
+        plan.request(patch_claim(&claim.facts, json!({"metadata": {"annotations": annotations}})));
         return plan;
     }
     let message = format!(

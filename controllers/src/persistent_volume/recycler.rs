@@ -11,7 +11,7 @@ use super::patch_volume;
 use super::volume::{fail, policy, unbind};
 use crate::framework::caches::resources::{PERSISTENT_VOLUMES, PODS};
 use crate::framework::caches::{Cached, Digest, decode};
-use crate::framework::plan::{Act, Action, Confirm, Deletion, Plan, normal, warning};
+use crate::framework::plan::{Action, Deletion, Plan, PlannedRequest, Precondition, normal, warning};
 use crate::framework::{Context, Item, Occurrence};
 use crate::meta::controller_reference;
 use crate::pod_digest::Phase;
@@ -43,12 +43,12 @@ pub(super) fn stop_if_outdated(context: &Context<'_>, volume: &VolumeView) -> Op
     }
     let (mut plan, header) = (Plan::default(), entry.object.header());
     if !header.deleting {
-        plan.act(Deletion::new(PODS, &*entry.object, "its volume is not being recycled").while_owned_as_observed());
+        plan.request(Deletion::new(PODS, &*entry.object, "its volume is not being recycled").while_owned_as_observed());
     }
     Some(plan)
 }
 
-pub(super) fn recycle(context: &Context<'_>, volume: &VolumeView, gone: Option<Confirm>) -> Plan {
+pub(super) fn recycle(context: &Context<'_>, volume: &VolumeView, gone: Option<Precondition>) -> Plan {
     let mut plan = Plan::default();
     if volume.facts.deleting {
         return plan;
@@ -62,16 +62,16 @@ pub(super) fn recycle(context: &Context<'_>, volume: &VolumeView, gone: Option<C
     match pod_of(context, volume).as_ref().map(|entry| &entry.projection) {
         None => {
             if let Some(gone) = gone {
-                plan.act(Action::Confirm(gone));
+                plan.request(Action::Confirm(gone));
             }
             // Changes nothing, and ends the plan if the cache is behind.
-            plan.act(patch_volume(&volume.facts, json!({})));
+            plan.request(patch_volume(&volume.facts, json!({})));
             let started = normal(&about, "RecyclerPod", format!("Pod {} empties the volume", pod_key(volume)));
-            let create = Act::from(Action::Create { resource: PODS, body }).say(started);
-            plan.act(create.complain(warning(&about, FAILED, "Recycle failed: ")));
+            let create = PlannedRequest::from(Action::Create { resource: PODS, body }).say(started);
+            plan.request(create.complain(warning(&about, FAILED, "Recycle failed: ")));
         }
         Some(Digest::Pod(pod)) if pod.phase == Phase::Succeeded => {
-            plan.act(Act::from(unbind(volume)).say(normal(&about, "VolumeRecycled", "Volume recycled")));
+            plan.request(PlannedRequest::from(unbind(volume)).say(normal(&about, "VolumeRecycled", "Volume recycled")));
         }
         Some(Digest::Pod(pod)) if pod.phase == Phase::Failed => {
             let message = format!("Recycle failed: see the log of pod {}, and delete it to try again", pod_key(volume));

@@ -9,7 +9,7 @@ use super::{IN_TREE, PROVISIONED_BY, patch_volume, phase, recycler};
 use crate::framework::Context;
 use crate::framework::caches::resources::PERSISTENT_VOLUME_CLAIMS;
 use crate::framework::caches::storage::claim_of;
-use crate::framework::plan::{Act, Action, Confirm, Plan, warning};
+use crate::framework::plan::{Action, Plan, PlannedRequest, Precondition, warning};
 
 /// On a volume of an in-tree provisioner: the CSI driver that deletes it.
 const MIGRATED_TO: &str = "pv.kubernetes.io/migrated-to";
@@ -24,12 +24,12 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Option<Plan> {
     }
     let driver = volume.annotation(PROVISIONED_BY).and_then(csi_translation::driver_of_provisioner);
     if driver.is_some() && volume.annotation(MIGRATED_TO) != driver {
-        plan.act(patch_volume(facts, json!({"metadata": {"annotations": {MIGRATED_TO: driver}}})));
+        plan.request(patch_volume(facts, json!({"metadata": {"annotations": {MIGRATED_TO: driver}}})));
         return Some(plan);
     }
     let Some(reference) = facts.claim.as_ref().filter(|reference| !reference.uid.is_empty()) else {
         if facts.phase != "Available" {
-            plan.act(patch_volume(facts, phase(context, "Available", None)));
+            plan.request(patch_volume(facts, phase(context, "Available", None)));
         }
         return Some(plan);
     };
@@ -38,7 +38,7 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Option<Plan> {
         // Data is deleted on the strength of this, so the store itself must say that the claim is gone.
         let (key, uid) = (reference.key.clone(), Some(reference.uid.clone()));
         let is_named = !key.namespace.is_empty() && !key.name.is_empty();
-        let gone = is_named.then_some(Confirm::Absent { resource: PERSISTENT_VOLUME_CLAIMS, key, uid });
+        let gone = is_named.then_some(Precondition::Absent { resource: PERSISTENT_VOLUME_CLAIMS, key, uid });
         return Some(release(context, &volume, gone));
     };
     let claim = claim_of(&entry)?;
@@ -50,7 +50,7 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Option<Plan> {
     if volume.annotation(PROVISIONED_BY).is_some() && policy(&volume) == "Delete" {
         return Some(release(context, &volume, None));
     }
-    plan.act(unbind(&volume));
+    plan.request(unbind(&volume));
     Some(plan)
 }
 
@@ -67,7 +67,7 @@ pub(super) fn unbind(volume: &VolumeView) -> Action {
     patch_volume(&volume.facts, change)
 }
 
-fn release(context: &Context<'_>, volume: &VolumeView, gone: Option<Confirm>) -> Plan {
+fn release(context: &Context<'_>, volume: &VolumeView, gone: Option<Precondition>) -> Plan {
     let (mut plan, facts) = (Plan::default(), &volume.facts);
     let is_released = match (&*facts.phase, policy(volume)) {
         ("Released", _) => true,
@@ -77,9 +77,9 @@ fn release(context: &Context<'_>, volume: &VolumeView, gone: Option<Confirm>) ->
     };
     if !is_released {
         if let Some(gone) = gone {
-            plan.act(Action::Confirm(gone));
+            plan.request(Action::Confirm(gone));
         }
-        plan.act(patch_volume(facts, phase(context, "Released", None)));
+        plan.request(patch_volume(facts, phase(context, "Released", None)));
         return plan;
     }
     match policy(volume) {
@@ -102,7 +102,7 @@ pub(super) fn fail(context: &Context<'_>, volume: &VolumeView, reason: &str, mes
     let said = volume.object.status.as_ref().and_then(|status| status.message.as_deref());
     if volume.facts.phase != "Failed" || said != Some(message) {
         let action = patch_volume(&volume.facts, phase(context, "Failed", Some(message)));
-        plan.act(Act::from(action).say(warning(&volume.reference(), reason, message)));
+        plan.request(PlannedRequest::from(action).say(warning(&volume.reference(), reason, message)));
     }
     plan
 }

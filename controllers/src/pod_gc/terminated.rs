@@ -11,7 +11,7 @@ use apimachinery::view::core::v1::PodStatus;
 use client::Key;
 
 use crate::framework::caches::resources::{NAMESPACES, PODS};
-use crate::framework::plan::{Act, Deletion, Pace, Plan};
+use crate::framework::plan::{Concurrency, Deletion, Plan, PlannedRequest};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch};
 use crate::pod_digest::Phase;
 use crate::shared::pod_control::{PodView, views};
@@ -66,7 +66,7 @@ fn collect(context: &Context<'_>) -> Plan {
     }
     pods.sort_by_cached_key(|pod| (!is_evicted(pod), pod.digest.created, Key::of(pod.object)));
     let reason = "it has ended, and is beyond --terminated-pod-gc-threshold";
-    plan.step(Pace::Together, pods.iter().take(surplus.min(BURST)).map(|pod| delete(pod, reason)).collect());
+    plan.step(Concurrency::Together, pods.iter().take(surplus.min(BURST)).map(|pod| delete(pod, reason)).collect());
     plan
 }
 
@@ -75,7 +75,7 @@ fn is_evicted(pod: &PodView<'_>) -> bool {
     pod.digest.phase == Phase::Failed && status().is_ok_and(|status| PodStatus::of(&status).reason() == "Evicted")
 }
 
-pub(super) fn delete(pod: &PodView<'_>, reason: &'static str) -> Act {
+pub(super) fn delete(pod: &PodView<'_>, reason: &'static str) -> PlannedRequest {
     Deletion::new(PODS, pod.object, reason).with_grace_seconds(Some(0)).into()
 }
 

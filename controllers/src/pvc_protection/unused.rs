@@ -11,14 +11,14 @@ use serde_json::json;
 use crate::framework::caches::resources::PERSISTENT_VOLUME_CLAIMS;
 use crate::framework::caches::storage::{claims_of, pod_with_storage};
 use crate::framework::caches::{Cached, Digest};
-use crate::framework::plan::Act;
+use crate::framework::plan::PlannedRequest;
 use crate::framework::{Context, Item, Occurrence};
 use crate::shared::storage_objects::{is_deleting, json_of, patch};
 
 const UNUSED: &str = "Unused";
 
 /// The write that corrects the condition, if it is missing or wrong.
-pub(super) fn update(context: &Context<'_>, key: &Key) -> Option<Act> {
+pub(super) fn update(context: &Context<'_>, key: &Key) -> Option<PlannedRequest> {
     let claim = json_of(&context.caches.get(&PERSISTENT_VOLUME_CLAIMS, key)?);
     let status = PersistentVolumeClaim::of(&claim).status();
     // An earlier write would conflict with those of the binder.

@@ -19,7 +19,7 @@ use crate::framework::Context;
 use crate::framework::caches::devices::{consumers, is_allocated};
 use crate::framework::caches::resources::PODS;
 use crate::framework::caches::{Cached, Caches, decode};
-use crate::framework::plan::{Act, Action, Burst, Pace, Plan, warning};
+use crate::framework::plan::{Action, Burst, Concurrency, Plan, PlannedRequest, warning};
 use crate::meta::{controller_uid, reference};
 use crate::shared::forced_deletion::patch_status;
 
@@ -60,7 +60,8 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Option<Plan> {
         let known = existing.get(&wanted.name).map(|name| Ok((name.clone(), None)));
         match known.unwrap_or_else(|| generate(caches, (key, uid), &wanted.name, template)) {
             Ok((name, creation)) => {
-                creations.extend(burst.take(creation.map(|action| Act::from(action).complain(complaint("")))));
+                creations
+                    .extend(burst.take(creation.map(|action| PlannedRequest::from(action).complain(complaint("")))));
                 let status = PodResourceClaimStatus { name: wanted.name.clone(), resource_claim_name: Some(name) };
                 match statuses.iter_mut().find(|known| known.name == wanted.name) {
                     Some(known) => *known = status,
@@ -70,10 +71,10 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Option<Plan> {
             Err(problem) => plan.events.push(complaint(&problem)),
         }
     }
-    plan.step(Pace::Together, creations);
+    plan.step(Concurrency::Together, creations);
     burst.go_on(&mut plan);
     if statuses != known {
-        plan.act(patch_status(&pod, &json!({"resourceClaimStatuses": statuses})));
+        plan.request(patch_status(&pod, &json!({"resourceClaimStatuses": statuses})));
     }
     if is_placed {
         reserve(&mut plan, &key.name, uid, usable);
@@ -127,7 +128,7 @@ fn generate(
 fn reserve(plan: &mut Plan, pod: &str, uid: &str, mut claims: Vec<Cached>) {
     claims.sort_by_cached_key(|claim| Key::of(&claim.object));
     claims.dedup_by_key(|claim| Key::of(&claim.object));
-    let mut acts = Vec::new();
+    let mut requests = Vec::new();
     for entry in claims.iter().filter(|entry| !entry.object.header().deleting) {
         let Some(claim) = decode::<ResourceClaim>(&RESOURCE_CLAIMS, entry).filter(is_allocated) else { continue };
         let mut all = consumers(&claim).to_vec();
@@ -139,7 +140,7 @@ fn reserve(plan: &mut Plan, pod: &str, uid: &str, mut claims: Vec<Cached>) {
             continue;
         }
         all.push(consumer(pod, uid));
-        acts.push(Act::from(patch(entry, "status", json!({"status": {"reservedFor": all}}))));
+        requests.push(PlannedRequest::from(patch(entry, "status", json!({"status": {"reservedFor": all}}))));
     }
-    plan.step(Pace::Together, acts);
+    plan.step(Concurrency::Together, requests);
 }

@@ -19,13 +19,13 @@ use tokio::time::timeout;
 use super::expectations::{Expected, What};
 use super::{Acting, object_path};
 use crate::framework::Failure;
-use crate::framework::plan::{Act, Action, Confirm, Pace, Plan, Step, key_of};
+use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest, Precondition, Step, key_of};
 
 pub(super) mod delete;
 mod dependents;
 
 /// Enough to fill a group commit, few enough not to crowd out others.
-const CONCURRENT_ACTS: usize = 16;
+const CONCURRENT_REQUESTS: usize = 16;
 /// A list page of whole objects.
 const PAGE_OF_OBJECTS: usize = 100;
 /// The server gives up earlier.
@@ -75,8 +75,8 @@ pub(super) async fn apply_plan(acting: &Acting, recorder: &EventRecorder, plan: 
 
 /// An object that the plan has patched, on the condition that it had not changed, is deleted at the revision of that patch.
 fn follow_own_writes(step: &mut Step, written: &[Expected]) {
-    for act in &mut step.acts {
-        let Action::Delete(deletion) = &mut act.action else { continue };
+    for planned in &mut step.requests {
+        let Action::Delete(deletion) = &mut planned.action else { continue };
         let last = written.iter().rfind(|it| it.key == deletion.observed.key && it.resource == deletion.resource);
         if let Some(Expected { what: What::Revision(revision), .. }) = last {
             deletion.observed.resource_version = revision.to_string();
@@ -90,16 +90,17 @@ async fn run_step(
     step: Step,
     expected: &mut Vec<Expected>,
 ) -> Result<(), Failed> {
-    let mut acts = step.acts.into_iter();
-    let mut batch = match step.pace {
-        Pace::Together => acts.len(),
-        Pace::SlowStart => 1,
+    let mut requests = step.requests.into_iter();
+    let mut batch = match step.concurrency {
+        Concurrency::Together => requests.len(),
+        Concurrency::SlowStart => 1,
     };
-    while acts.len() > 0 {
-        let now: Vec<Act> = acts.by_ref().take(batch.max(1)).collect();
+    while requests.len() > 0 {
+        let now: Vec<PlannedRequest> = requests.by_ref().take(batch.max(1)).collect();
         let is_throttled = AtomicBool::new(false);
         let now = stream::iter(now).take_while(|_| std::future::ready(!is_throttled.load(Relaxed)));
-        let mut outcomes = now.map(|act| run_act(acting, recorder, act)).buffer_unordered(CONCURRENT_ACTS);
+        let mut outcomes =
+            now.map(|planned| run_request(acting, recorder, planned)).buffer_unordered(CONCURRENT_REQUESTS);
         let mut failure = None;
         while let Some(outcome) = outcomes.next().await {
             match outcome {
@@ -119,10 +120,14 @@ async fn run_step(
     Ok(())
 }
 
-async fn run_act(acting: &Acting, recorder: &EventRecorder, act: Act) -> Result<Option<Expected>, Failed> {
-    let is_deletion = matches!(act.action, Action::Delete(_));
-    let outcome = send(acting, act.action).await;
-    match (&outcome, act.on_success, act.on_failure) {
+async fn run_request(
+    acting: &Acting,
+    recorder: &EventRecorder,
+    planned: PlannedRequest,
+) -> Result<Option<Expected>, Failed> {
+    let is_deletion = matches!(planned.action, Action::Delete(_));
+    let outcome = send(acting, planned.action).await;
+    match (&outcome, planned.on_success, planned.on_failure) {
         (Ok(_), Some(event), _) => recorder.record(event),
         // The object has changed, so the controller decides again.
         (Err(Failed { failure, .. }), ..) if is_deletion && failure.reason == "Conflict" => {}
@@ -162,33 +167,33 @@ async fn send(acting: &Acting, action: Action) -> Result<Option<Expected>, Faile
         Action::DeleteAll { resource, namespace, uid } => {
             delete::contents(acting, &resource, &namespace, &uid).await.map(|()| None)
         }
-        Action::Confirm(claim) => confirm(acting, claim).await.map(|()| None),
+        Action::Confirm(precondition) => confirm(acting, precondition).await.map(|()| None),
     }
 }
 
-async fn confirm(acting: &Acting, claim: Confirm) -> Result<(), Failed> {
+async fn confirm(acting: &Acting, precondition: Precondition) -> Result<(), Failed> {
     let client = &acting.client;
     let unconfirmed = |message: String| Err(Failed::unconfirmed(message));
-    match claim {
-        Confirm::Empty { resource, namespace } => {
+    match precondition {
+        Precondition::Empty { resource, namespace } => {
             let listed = get_metadata(client, &format!("{}?limit=1", resource.path(&namespace)), METADATA_LIST).await?;
             if !UnstructuredList::of(&listed).items().is_empty() {
                 return unconfirmed(format!("namespace {namespace} still has {resource}"));
             }
         }
-        Confirm::Absent { resource, key, uid } => {
+        Precondition::Absent { resource, key, uid } => {
             if delete::read(acting, &resource, &key, uid.as_deref()).await?.is_some() {
                 return unconfirmed(format!("{resource} {key} is still there"));
             }
         }
-        Confirm::Alive { resource, key, uid } => {
+        Precondition::Alive { resource, key, uid } => {
             let found = delete::read(acting, &resource, &key, Some(&uid)).await?;
             if found.is_none_or(|found| view::metadata(&found).deletion_timestamp().is_set()) {
                 return unconfirmed(format!("{resource} {key} has been deleted"));
             }
         }
-        Confirm::NoDependents { uid } => dependents::confirm_none(acting, &uid).await?,
-        Confirm::Unused { key, by, uses } => {
+        Precondition::NoDependents { uid } => dependents::confirm_none(acting, &uid).await?,
+        Precondition::Unused { key, by, uses } => {
             let first = format!("{}?limit={PAGE_OF_OBJECTS}", by.path(&key.namespace));
             let (mut next, mut user) = (Some(first.clone()), None);
             while let Some(path) = next {
@@ -204,7 +209,7 @@ async fn confirm(acting: &Acting, claim: Confirm) -> Result<(), Failed> {
                 next = token.map(|token| format!("{first}&continue={}", percent_encode(&token)));
             }
         }
-        Confirm::Unclaimed { resource, by, field, values } => {
+        Precondition::Unclaimed { resource, by, field, values } => {
             let listed = request(client, Method::GET, &resource.path(""), None).await?;
             for item in UnstructuredList::of(&listed).items() {
                 let claimed = item.as_json().and_then(|item| item.pointer(field)?.as_array()).into_iter().flatten();

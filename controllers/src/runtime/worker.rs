@@ -202,7 +202,7 @@ mod tests {
 
     use super::*;
     use crate::framework::caches::resources::{NODES, PODS};
-    use crate::framework::plan::{Action, Confirm, Pace, Plan};
+    use crate::framework::plan::{Action, Concurrency, Plan, Precondition};
     use crate::testing::{parse_item, see};
 
     const IDLE: Controller =
@@ -281,7 +281,7 @@ mod tests {
             reconcile: |_, item| {
                 let (mut plan, body) = (Plan::default(), json!({"metadata": {"namespace": &*item.key.namespace}}));
                 let create = |_| Action::Create { resource: PODS, body: body.clone() }.into();
-                plan.step(Pace::Together, (0..item.key.name.parse::<u16>().unwrap()).map(create).collect());
+                plan.step(Concurrency::Together, (0..item.key.name.parse::<u16>().unwrap()).map(create).collect());
                 plan
             },
             ..IDLE
@@ -304,7 +304,11 @@ mod tests {
             true => json!({"items": [{"metadata": {"name": "user"}}]}),
         });
         let (mut plan, key) = (Plan::default(), Key::new("a", "claim"));
-        plan.act(Action::Confirm(Confirm::Unused { key, by: PODS, uses: |pod, _| pod["metadata"].is_object() }));
+        plan.request(Action::Confirm(Precondition::Unused {
+            key,
+            by: PODS,
+            uses: |pod, _| pod["metadata"].is_object(),
+        }));
         let applied = apply_plan(&acting, &EventRecorder::new("test", "host").0, plan).await;
         assert_eq!(applied.failure.unwrap().failure.message, "a/claim is used by pods user");
     }

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::framework::caches::resources::{LEASES, NODES, PODS};
 use crate::framework::plan::merge_diff::json as to_json;
-use crate::framework::plan::{Action, Confirm, Deletion, Plan};
+use crate::framework::plan::{Action, Deletion, Plan, Precondition};
 use crate::meta;
 use crate::node_health::is_out_of_service;
 use crate::pod_digest::PodDigest;
@@ -37,7 +37,7 @@ impl Evidence {
 
     /// An administrator has deleted the Node. The plan ends at this step if the store still has it.
     pub(crate) fn of_deleted_node(plan: &mut Plan, node: &str) -> Self {
-        plan.act(Action::Confirm(Confirm::Absent { resource: NODES, key: Key::new("", node), uid: None }));
+        plan.request(Action::Confirm(Precondition::Absent { resource: NODES, key: Key::new("", node), uid: None }));
         Self("its Node has been deleted")
     }
 

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::framework::caches::resources::PODS;
 use crate::framework::caches::{Cached, Digest};
 use crate::framework::plan::merge_diff::json as to_json;
-use crate::framework::plan::{Act, Action, Confirm, Deletion, Pace, Plan, normal, warning};
+use crate::framework::plan::{Action, Concurrency, Deletion, Plan, PlannedRequest, Precondition, normal, warning};
 use crate::framework::{Item, Occurrence};
 use crate::meta;
 use crate::pod_digest::{PodDigest, condition};
@@ -74,11 +74,11 @@ pub(crate) fn wake_adopters(
 
 /// Adds the patches by which an owner adopts and releases objects. The store first confirms that the owner is alive: the garbage
 /// collector would delete whatever a stale cache had given to a deleted one.
-pub(crate) fn reassign(plan: &mut Plan, resource: Resource, owner: &ObjectMeta, patches: Vec<Act>) {
+pub(crate) fn reassign(plan: &mut Plan, resource: Resource, owner: &ObjectMeta, patches: Vec<PlannedRequest>) {
     if !patches.is_empty() {
         let uid = owner.uid.clone().unwrap_or_default();
-        plan.act(Action::Confirm(Confirm::Alive { resource, key: meta::key(owner), uid }));
-        plan.step(Pace::Together, patches);
+        plan.request(Action::Confirm(Precondition::Alive { resource, key: meta::key(owner), uid }));
+        plan.step(Concurrency::Together, patches);
     }
 }
 
@@ -173,19 +173,19 @@ impl Owner<'_> {
     }
 
     /// Creates a pod, and says so.
-    pub(crate) fn create(&self, pod: &Pod) -> Act {
+    pub(crate) fn create(&self, pod: &Pod) -> PlannedRequest {
         let about = self.about();
         let name = pod.metadata.name.as_deref().unwrap_or_default();
-        Act::from(Action::Create { resource: PODS, body: to_json(pod) })
+        PlannedRequest::from(Action::Create { resource: PODS, body: to_json(pod) })
             .say(normal(&about, "SuccessfulCreate", format!("Created pod: {name}")))
             .complain(warning(&about, "FailedCreate", "Error creating: "))
     }
 
     /// Deletes a pod, and says so.
-    pub(crate) fn delete(&self, pod: &PodView<'_>) -> Act {
+    pub(crate) fn delete(&self, pod: &PodView<'_>) -> PlannedRequest {
         let (about, header) = (self.about(), pod.object.header());
         let reason = format!("{} {} does not need it", self.kind, self.key());
-        Act::from(Deletion::new(PODS, pod.object, reason).while_owned_as_observed())
+        PlannedRequest::from(Deletion::new(PODS, pod.object, reason).while_owned_as_observed())
             .say(normal(&about, "SuccessfulDelete", format!("Deleted pod: {}", header.name)))
             .complain(warning(&about, "FailedDelete", "Error deleting: "))
     }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::framework::caches::finalizers;
 use crate::framework::caches::{Cached, Caches};
-use crate::framework::plan::{Act, Action, Confirm, Pace, Plan};
+use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest, Precondition};
 use crate::framework::{Context, Item, Occurrence};
 use crate::meta::at_revision;
 use crate::shared::storage_objects::json_of;
@@ -51,16 +51,16 @@ fn reconcile(protection: &Protection, view: View<'_>) -> Plan {
         (true, true) if !view.is_used => {
             let unused = |user: &User| {
                 let (by, used) = (user.resource.clone(), key.clone());
-                Act::from(Action::Confirm(Confirm::Unused { key: used, by, uses: user.uses }))
+                PlannedRequest::from(Action::Confirm(Precondition::Unused { key: used, by, uses: user.uses }))
             };
-            plan.step(Pace::Together, protection.users.iter().map(unused).collect());
+            plan.step(Concurrency::Together, protection.users.iter().map(unused).collect());
             rest.retain(|finalizer| finalizer != protection.finalizer);
         }
         _ => return plan,
     }
     let revision = view.object.object.revision().to_string();
     let patch = at_revision(json!({ "metadata": { "finalizers": rest } }), Some(&revision));
-    plan.act(Action::Patch { resource: view.resource.clone(), key, subresource: "", patch });
+    plan.request(Action::Patch { resource: view.resource.clone(), key, subresource: "", patch });
     plan
 }
 

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES};
 use crate::framework::caches::{Cached, Caches};
-use crate::framework::plan::{Act, Action, Deletion, key_of, normal, warning};
+use crate::framework::plan::{Action, Deletion, PlannedRequest, key_of, normal, warning};
 use crate::meta::at_revision;
 
 pub(crate) const PROVISIONING_FAILED: &str = "ProvisioningFailed";
@@ -62,14 +62,19 @@ pub(crate) fn about(object: &Value) -> ObjectReference {
 }
 
 /// Changes an object if it is still as it was read.
-pub(crate) fn patch(resource: client::Resource, object: &Value, subresource: &'static str, patch: Value) -> Act {
+pub(crate) fn patch(
+    resource: client::Resource,
+    object: &Value,
+    subresource: &'static str,
+    patch: Value,
+) -> PlannedRequest {
     let metadata = view::metadata(object);
     let patch = at_revision(patch, Some(metadata.resource_version()).filter(|version| !version.is_empty()));
     Action::Patch { resource, key: key_of(metadata), subresource, patch }.into()
 }
 
 /// Deletes an object if it is still as it was read.
-pub(crate) fn delete(resource: client::Resource, object: &Value, reason: &'static str) -> Act {
+pub(crate) fn delete(resource: client::Resource, object: &Value, reason: &'static str) -> PlannedRequest {
     Deletion::new(resource, object, reason).into()
 }
 
@@ -147,15 +152,15 @@ pub(crate) fn new_volume(claim: &Value, class: &Value, finalizer: &str, attribut
     })
 }
 
-pub(crate) fn create_volume(claim: &Value, body: Value) -> Act {
+pub(crate) fn create_volume(claim: &Value, body: Value) -> PlannedRequest {
     let done = format!("Successfully provisioned volume {}", handle_for(claim));
     let failed = warning(&about(claim), PROVISIONING_FAILED, "cannot create the PersistentVolume: ");
-    let create = Act::from(Action::Create { resource: PERSISTENT_VOLUMES, body });
+    let create = PlannedRequest::from(Action::Create { resource: PERSISTENT_VOLUMES, body });
     create.say(normal(&about(claim), "ProvisioningSucceeded", done)).complain(failed)
 }
 
 /// Removes a finalizer of an object that is being deleted.
-pub(crate) fn let_go(resource: client::Resource, object: &Value, finalizer: &str) -> Option<Act> {
+pub(crate) fn let_go(resource: client::Resource, object: &Value, finalizer: &str) -> Option<PlannedRequest> {
     let finalizers = view::metadata(object).finalizers().iter();
     let (own, others): (Vec<&str>, Vec<&str>) = finalizers.partition(|it| *it == finalizer);
     (is_deleting(object) && !own.is_empty())

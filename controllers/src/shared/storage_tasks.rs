@@ -16,7 +16,7 @@ use sha2::{Digest as _, Sha256};
 use crate::compat::node_storage as compat;
 use crate::framework::caches::resources::{NODE_STORAGES, NODES};
 use crate::framework::caches::{Cached, Caches};
-use crate::framework::plan::{Act, Action};
+use crate::framework::plan::{Action, PlannedRequest};
 
 /// The owner of the tasks for local volumes. Those of a shared volume belong to its handle.
 pub(crate) const LOCAL_OWNER: &str = "local";
@@ -86,13 +86,18 @@ fn changes<'a>(given: &BTreeSet<String>, wanted: &'a BTreeMap<String, Task>) -> 
     withdrawn.chain(new).collect_map()
 }
 
-fn patch_spec(node: &str, spec: Value) -> Act {
+fn patch_spec(node: &str, spec: Value) -> PlannedRequest {
     Action::Patch { resource: NODE_STORAGES, key: Key::new("", node), subresource: "", patch: json!({"spec": spec}) }
         .into()
 }
 
 /// The next write that makes these the owner's tasks on the node.
-pub(crate) fn assign(caches: &Caches, name: &str, owner: &str, tasks: &BTreeMap<String, Task>) -> Option<Act> {
+pub(crate) fn assign(
+    caches: &Caches,
+    name: &str,
+    owner: &str,
+    tasks: &BTreeMap<String, Task>,
+) -> Option<PlannedRequest> {
     let (node, storage, none) = (caches.get(&NODES, &Key::new("", name))?, storage_of(caches, name), BTreeMap::new());
     let has_moved_on = storage.is_some() && !compat::has_report(&node);
     let (in_object, in_secret) = if has_moved_on { (tasks, &none) } else { (&none, tasks) };
@@ -112,7 +117,7 @@ pub(crate) struct Deletions {
 }
 
 /// The writes that make these the node's deletions. One patch has them all, or the node might erase what belongs in the trash.
-pub(crate) fn request_deletions(caches: &Caches, name: &str, wanted: &Deletions) -> Vec<Act> {
+pub(crate) fn request_deletions(caches: &Caches, name: &str, wanted: &Deletions) -> Vec<PlannedRequest> {
     let given = storage_of(caches, name).map(|NodeStorage { spec, .. }| Deletions {
         delete: spec.delete,
         trash: spec.trash,

@@ -26,8 +26,8 @@ fn see_node(caches: &Caches, revision: u32, ready: &str, outcome: Option<Value>)
 /// Returns the plan as text, and shows the caches what it creates.
 fn run(caches: &Caches) -> String {
     let plan = plan_for(caches, &CONTROLLER, "persistentvolumes pvc-u");
-    for act in plan.steps.iter().flat_map(|step| &step.acts) {
-        if let Action::Create { body, .. } = &act.action {
+    for request in plan.steps.iter().flat_map(|step| &step.requests) {
+        if let Action::Create { body, .. } = &request.action {
             see(caches, body.clone());
         }
     }

@@ -8,7 +8,7 @@ use serde_json::json;
 use super::{Set, identity, key, name};
 use crate::framework::caches::resources::PERSISTENT_VOLUME_CLAIMS;
 use crate::framework::plan::merge_diff::json as to_json;
-use crate::framework::plan::{Act, Action, Burst, normal, warning};
+use crate::framework::plan::{Action, Burst, PlannedRequest, normal, warning};
 use crate::meta;
 use crate::shared::pod_control::PodView;
 
@@ -55,7 +55,7 @@ fn find<'a>(set: &Set<'a>, name: &str) -> Option<&'a PersistentVolumeClaim> {
 }
 
 /// Creates those of a pod's claims that are not there.
-pub(super) fn missing(set: &Set<'_>, pod: &str, burst: &mut Burst) -> Vec<Act> {
+pub(super) fn missing(set: &Set<'_>, pod: &str, burst: &mut Burst) -> Vec<PlannedRequest> {
     let absent = templates(set.spec()).filter(|template| find(set, &claim_name(template, pod)).is_none());
     burst.take(absent.map(|template| create(set, template, pod)))
 }
@@ -80,7 +80,7 @@ fn when_deleted<'a>(set: &Set<'a>) -> &'a str {
     policy.and_then(|policy| policy.when_deleted.as_deref()).unwrap_or("Retain")
 }
 
-fn create(set: &Set<'_>, template: &PersistentVolumeClaim, pod: &str) -> Act {
+fn create(set: &Set<'_>, template: &PersistentVolumeClaim, pod: &str) -> PlannedRequest {
     let mut labels = template.metadata.labels.clone().unwrap_or_default();
     labels.extend(set.spec().selector.match_labels.clone().unwrap_or_default());
     let chosen = claim_name(template, pod);
@@ -101,7 +101,7 @@ fn create(set: &Set<'_>, template: &PersistentVolumeClaim, pod: &str) -> Act {
     let set_name = name(set.view.stateful_set);
     let done = format!("create Claim {chosen} Pod {pod} in StatefulSet {set_name} success");
     let failed = format!("create Claim {chosen} for Pod {pod} in StatefulSet {set_name} failed error: ");
-    Act::from(Action::Create { resource: PERSISTENT_VOLUME_CLAIMS, body: to_json(&claim) })
+    PlannedRequest::from(Action::Create { resource: PERSISTENT_VOLUME_CLAIMS, body: to_json(&claim) })
         .say(normal(&about, "SuccessfulCreate", done))
         .complain(warning(&about, "FailedCreate", failed))
 }
@@ -123,13 +123,13 @@ fn owner(set: &Set<'_>, pod: &PodView<'_>, fate: Fate) -> Option<OwnerReference>
 }
 
 /// Makes the owners of a pod's claims what the retention policy wants.
-pub(super) fn settle_owners(set: &Set<'_>, pod: &PodView<'_>, fate: Fate) -> Vec<Act> {
+pub(super) fn settle_owners(set: &Set<'_>, pod: &PodView<'_>, fate: Fate) -> Vec<PlannedRequest> {
     let claims =
         templates(set.spec()).filter_map(|template| find(set, &claim_name(template, &pod.object.header().name)));
     claims.filter_map(|claim| settle_owner(set, claim, pod, fate)).collect()
 }
 
-fn settle_owner(set: &Set<'_>, claim: &PersistentVolumeClaim, pod: &PodView<'_>, fate: Fate) -> Option<Act> {
+fn settle_owner(set: &Set<'_>, claim: &PersistentVolumeClaim, pod: &PodView<'_>, fate: Fate) -> Option<PlannedRequest> {
     let header = pod.object.header();
     let (uid, set_name) = (set.metadata().uid.as_deref().unwrap_or_default(), name(set.view.stateful_set));
     let is_ours = |owner: &&OwnerReference| {

@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 use super::{Set, claims, name};
 use crate::framework::caches::resources::PODS;
 use crate::framework::plan::merge_diff::json as to_json;
-use crate::framework::plan::{Act, Action, Deletion, normal, warning};
+use crate::framework::plan::{Action, Deletion, PlannedRequest, normal, warning};
 use crate::meta;
 use crate::pod_digest::Phase;
 use crate::shared::pod_control::PodView;
@@ -45,13 +45,13 @@ pub(super) fn about(stateful_set: &StatefulSet) -> ObjectReference {
 }
 
 /// Creates the pod of an ordinal.
-pub(super) fn create(set: &Set<'_>, ordinal: i64) -> Act {
+pub(super) fn create(set: &Set<'_>, ordinal: i64) -> PlannedRequest {
     let pod = pod(set, ordinal);
     let set_name = name(set.view.stateful_set);
     let pod_name = pod.metadata.name.clone().unwrap_or_default();
     let about = about(set.view.stateful_set);
     let what = format!("create Pod {pod_name} in StatefulSet {set_name}");
-    Act::from(Action::Create { resource: PODS, body: to_json(&pod) })
+    PlannedRequest::from(Action::Create { resource: PODS, body: to_json(&pod) })
         .say(normal(&about, "SuccessfulCreate", format!("{what} successful")))
         .complain(warning(&about, "FailedCreate", format!("{what} failed error: ")))
 }
@@ -92,7 +92,7 @@ fn identity_labels(name: &str, ordinal: i64) -> [(String, String); 2] {
 }
 
 /// Gives a pod that was taken in the labels of its identity.
-pub(super) fn repair(ordinal: i64, pod: &PodView<'_>) -> Option<Act> {
+pub(super) fn repair(ordinal: i64, pod: &PodView<'_>) -> Option<PlannedRequest> {
     let header = pod.object.header();
     let wanted = identity_labels(&header.name, ordinal).into_iter();
     let missing = wanted.filter(|(label, value)| header.label(label) != Some(value.as_str()));
@@ -106,11 +106,11 @@ pub(super) fn repair(ordinal: i64, pod: &PodView<'_>) -> Option<Act> {
 }
 
 /// Deletes a pod; how long it may take is its own matter.
-pub(super) fn delete(set: &Set<'_>, pod: &PodView<'_>, reason: &'static str) -> Act {
+pub(super) fn delete(set: &Set<'_>, pod: &PodView<'_>, reason: &'static str) -> PlannedRequest {
     let header = pod.object.header();
     let about = about(set.view.stateful_set);
     let what = format!("delete Pod {} in StatefulSet {}", header.name, name(set.view.stateful_set));
-    Act::from(Deletion::new(PODS, pod.object, reason).while_owned_as_observed())
+    PlannedRequest::from(Deletion::new(PODS, pod.object, reason).while_owned_as_observed())
         .say(normal(&about, "SuccessfulDelete", format!("{what} successful")))
         .complain(warning(&about, "FailedDelete", format!("{what} failed error: ")))
 }

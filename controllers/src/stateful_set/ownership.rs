@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::{View, identity, key, name};
 use crate::framework::caches::resources::CONTROLLER_REVISIONS;
-use crate::framework::plan::{Act, Action};
+use crate::framework::plan::{Action, PlannedRequest};
 use crate::meta;
 use crate::replica_set::owners_patch;
 use crate::shared::pod_control::{Owner, PodView};
@@ -17,7 +17,7 @@ use crate::shared::pod_control::{Owner, PodView};
 pub(super) struct Own<'a> {
     pub(super) pods: Vec<PodView<'a>>,
     pub(super) revisions: Vec<&'a ControllerRevision>,
-    pub(super) claims: Vec<Act>,
+    pub(super) claims: Vec<PlannedRequest>,
 }
 
 /// A pod belongs by its name and its labels; a set on its way out takes nothing in and lets nothing go.
@@ -63,7 +63,7 @@ fn controller(metadata: &ObjectMeta) -> Option<&str> {
     owners.find(|owner| owner.controller == Some(true)).map(|owner| owner.uid.as_str())
 }
 
-fn adopt_revision(revision: &ControllerRevision, metadata: &ObjectMeta) -> Act {
+fn adopt_revision(revision: &ControllerRevision, metadata: &ObjectMeta) -> PlannedRequest {
     let mut owners = revision.metadata.owner_references.clone().unwrap_or_default();
     owners.push(meta::controller_reference("apps/v1", "StatefulSet", metadata));
     let patch = json!({"metadata": {"ownerReferences": owners}});

@@ -7,7 +7,7 @@ use serde_json::json;
 use super::{Set, View, identity, key, name};
 use crate::framework::caches::resources::{CONTROLLER_REVISIONS, STATEFUL_SETS};
 use crate::framework::plan::merge_diff::json as to_json;
-use crate::framework::plan::{Act, Action, Deletion, Pace, Plan};
+use crate::framework::plan::{Action, Concurrency, Deletion, Plan, PlannedRequest};
 use crate::meta;
 use crate::shared::controller_revision::{self, normal, template};
 
@@ -64,7 +64,7 @@ pub(super) fn settle<'a>(
     if equal.revision.unwrap_or_default() < newest {
         let metadata = &equal.metadata;
         let patch = meta::at_revision(json!({"revision": newest + 1}), metadata.resource_version.as_deref());
-        plan.act(Action::Patch { resource: CONTROLLER_REVISIONS, key: key(metadata), subresource: "", patch });
+        plan.request(Action::Patch { resource: CONTROLLER_REVISIONS, key: key(metadata), subresource: "", patch });
         return None;
     }
     let told = view.stateful_set.status.as_ref().and_then(|status| status.current_revision.as_ref());
@@ -90,9 +90,9 @@ fn create(plan: &mut Plan, view: &View<'_>, number: i64) {
     if taken {
         let patch = json!({"status": {"collisionCount": collisions + 1}});
         let key = key(&view.stateful_set.metadata);
-        plan.act(Action::Patch { resource: STATEFUL_SETS, key, subresource: "status", patch });
+        plan.request(Action::Patch { resource: STATEFUL_SETS, key, subresource: "status", patch });
     } else {
-        plan.act(Action::Create { resource: CONTROLLER_REVISIONS, body: to_json(&revision) });
+        plan.request(Action::Create { resource: CONTROLLER_REVISIONS, body: to_json(&revision) });
     }
 }
 
@@ -120,6 +120,6 @@ pub(super) fn clean_up(plan: &mut Plan, set: &Set<'_>) {
     let deletions = past
         .into_iter()
         .take(surplus)
-        .map(|revision| Act::from(Deletion::new(CONTROLLER_REVISIONS, &revision.metadata, reason)));
-    plan.step(Pace::Together, deletions.collect());
+        .map(|revision| PlannedRequest::from(Deletion::new(CONTROLLER_REVISIONS, &revision.metadata, reason)));
+    plan.step(Concurrency::Together, deletions.collect());
 }

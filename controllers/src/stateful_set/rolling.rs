@@ -3,7 +3,7 @@
 use apimachinery::int_or_string::{IntOrString, Rounding};
 
 use super::{Set, identity};
-use crate::framework::plan::{Pace, Plan};
+use crate::framework::plan::{Concurrency, Plan};
 use crate::meta::int_or_string;
 use crate::shared::pod_control::PodView;
 
@@ -24,7 +24,7 @@ pub(super) fn advance(plan: &mut Plan, set: &Set<'_>) {
     let (working, broken): (Vec<_>, Vec<_>) = old.partition(|pod| works(pod));
     let leave = broken.into_iter().chain(working.into_iter().take(left));
     plan.step(
-        Pace::Together,
+        Concurrency::Together,
         leave.map(|pod| identity::delete(set, pod, "its StatefulSet is being updated")).collect(),
     );
 }

@@ -4,7 +4,7 @@ use client::event_recorder::Event;
 
 use super::claims::{self, Fate};
 use super::{Next, Set, identity, name};
-use crate::framework::plan::{Act, Burst, Pace, Plan};
+use crate::framework::plan::{Burst, Concurrency, Plan, PlannedRequest};
 use crate::pod_digest::Phase;
 use crate::shared::pod_control::PodView;
 
@@ -14,10 +14,10 @@ const BURST: usize = 500;
 /// What is done about the pods that there should be.
 #[derive(Default)]
 struct Moves {
-    removals: Vec<Act>,
-    claims: Vec<Act>,
-    creations: Vec<Act>,
-    repairs: Vec<Act>,
+    removals: Vec<PlannedRequest>,
+    claims: Vec<PlannedRequest>,
+    creations: Vec<PlannedRequest>,
+    repairs: Vec<PlannedRequest>,
     events: Vec<Event>,
     burst: Burst,
 }
@@ -41,10 +41,10 @@ pub(super) fn fill(plan: &mut Plan, set: &Set<'_>) -> Next {
     }
     moves.burst.go_on(plan);
     plan.events.extend(moves.events);
-    plan.step(Pace::Together, moves.repairs);
-    plan.step(Pace::Together, moves.removals);
-    plan.step(Pace::SlowStart, moves.claims);
-    plan.step(Pace::SlowStart, moves.creations);
+    plan.step(Concurrency::Together, moves.repairs);
+    plan.step(Concurrency::Together, moves.removals);
+    plan.step(Concurrency::SlowStart, moves.claims);
+    plan.step(Concurrency::SlowStart, moves.creations);
     next
 }
 
@@ -84,10 +84,10 @@ pub(super) fn shrink(plan: &mut Plan, set: &Set<'_>) -> Next {
     let reason = "its StatefulSet has no replica of this ordinal";
     let condemned = || set.pods.iter().rev().filter(|(ordinal, _)| !set.range.contains(ordinal)).map(|(_, pod)| pod);
     let owners = condemned().flat_map(|pod| claims::settle_owners(set, pod, Fate::IsCondemned));
-    plan.step(Pace::Together, owners.collect());
+    plan.step(Concurrency::Together, owners.collect());
     if !set.is_ordered() {
         let present = condemned().filter(|pod| pod.digest.deletion.is_none());
-        plan.step(Pace::Together, present.map(|pod| identity::delete(set, pod, reason)).collect());
+        plan.step(Concurrency::Together, present.map(|pod| identity::delete(set, pod, reason)).collect());
         return Next::Go;
     }
     let Some(highest) = condemned().next() else { return Next::Go };
@@ -97,7 +97,7 @@ pub(super) fn shrink(plan: &mut Plan, set: &Set<'_>) -> Next {
     let may_go =
         is_well(highest) || lowest_ill.is_some_and(|ill| ill.object.header().uid == highest.object.header().uid);
     if highest.digest.deletion.is_none() && may_go {
-        plan.act(identity::delete(set, highest, reason));
+        plan.request(identity::delete(set, highest, reason));
     }
     Next::Wait
 }

@@ -146,8 +146,8 @@ impl World {
     }
 
     fn apply(&mut self, plan: Plan) {
-        for act in plan.steps.into_iter().flat_map(|step| step.acts) {
-            match act.action {
+        for request in plan.steps.into_iter().flat_map(|step| step.requests) {
+            match request.action {
                 Action::Create { resource, body } => self.create(&resource, body),
                 Action::Patch { resource, key, mut patch, .. } => {
                     if let Some(metadata) = patch.get_mut("metadata").and_then(Value::as_object_mut) {

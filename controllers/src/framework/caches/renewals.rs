@@ -14,8 +14,8 @@ use tokio::time::Instant;
 use super::resources::{LEASES, NODES};
 use super::{Cached, Caches, decode};
 
-/// A reprieve is forgotten after this long, which must exceed a node's grace period.
-const REPRIEVE_KEPT: Duration = Duration::from_secs(3600);
+/// The start of a grace period is forgotten after this long, which must exceed the period.
+const GRACE_PERIOD_KEPT: Duration = Duration::from_secs(3600);
 
 type LastRenewal = dyn Fn(&str, Instant) -> Instant + Send + Sync;
 
@@ -38,12 +38,12 @@ impl fmt::Debug for Renewals {
 }
 
 /// When each node last got a new grace period without a renewal.
-pub(super) struct Reprieves {
+pub(super) struct GracePeriods {
     times: Arc<Mutex<BTreeMap<String, Instant>>>,
     _subscriptions: [Subscription; 2],
 }
 
-impl Reprieves {
+impl GracePeriods {
     pub(super) fn watch(caches: &Caches) -> Self {
         let times = Arc::new(Mutex::new(BTreeMap::new()));
         let noted = times.clone();
@@ -51,7 +51,7 @@ impl Reprieves {
             if change.after.is_none() && &*change.key.namespace == heartbeat::NAMESPACE {
                 // A node's Lease goes with it, so the map does not outgrow the cluster.
                 let (mut times, now) = (noted.lock(), Instant::now());
-                times.retain(|_, given| now.saturating_duration_since(*given) < REPRIEVE_KEPT);
+                times.retain(|_, given| now.saturating_duration_since(*given) < GRACE_PERIOD_KEPT);
                 times.insert(change.key.name.to_string(), now);
             }
         });
@@ -74,8 +74,8 @@ fn is_unknown(node: &Cached) -> bool {
 
 impl Caches {
     /// When a node's Lease was last deleted, which it may have renewed until then, or when it last corrected the verdict that it is silent.
-    pub(crate) fn reprieved(&self, node: &str) -> Option<Instant> {
-        self.inner.reprieves.get()?.times.lock().get(node).copied()
+    pub(crate) fn grace_period_start(&self, node: &str) -> Option<Instant> {
+        self.inner.grace_periods.get()?.times.lock().get(node).copied()
     }
 
     /// Only the first call has an effect.

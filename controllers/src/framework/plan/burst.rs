@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::{Act, Action, Plan};
+use super::{Action, Plan, PlannedRequest};
 
 /// 500 ordinary pods fit.
 const BYTES_MAX: usize = 16 << 20;
@@ -19,15 +19,15 @@ pub(crate) struct Burst {
 
 impl Burst {
     /// Takes acts until it is full; the others are never built.
-    pub(crate) fn take(&mut self, acts: impl IntoIterator<Item = Act>) -> Vec<Act> {
-        let (mut acts, mut taken) = (acts.into_iter(), Vec::new());
+    pub(crate) fn take(&mut self, requests: impl IntoIterator<Item = PlannedRequest>) -> Vec<PlannedRequest> {
+        let (mut requests, mut taken) = (requests.into_iter(), Vec::new());
         while !self.is_full()
-            && let Some(act) = acts.next()
+            && let Some(request) = requests.next()
         {
-            if let Action::Create { body, .. } | Action::Patch { patch: body, .. } = &act.action {
+            if let Action::Create { body, .. } | Action::Patch { patch: body, .. } = &request.action {
                 self.bytes += heap_bytes(body);
             }
-            taken.push(act);
+            taken.push(request);
         }
         taken
     }

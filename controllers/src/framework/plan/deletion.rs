@@ -9,7 +9,7 @@ use client::{Key, Resource};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::Value;
 
-use super::{Act, Action, key_of};
+use super::{Action, PlannedRequest, key_of};
 use crate::meta::{self, Strings};
 
 /// See the module's documentation.
@@ -22,7 +22,7 @@ pub struct Deletion {
     /// Why it is deleted, for the log. It continues "because".
     pub reason: Cow<'static, str>,
     /// What must not have changed since then.
-    pub precondition: Precondition,
+    pub precondition: DeletePrecondition,
     /// Seconds of grace; `None` is the object's own.
     pub grace_seconds: Option<i64>,
     /// What becomes of its dependents.
@@ -43,7 +43,7 @@ pub struct Observed {
 
 /// Which changes of an object cancel its deletion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Precondition {
+pub enum DeletePrecondition {
     /// Any change.
     Revision,
     /// A change of its labels or owners.
@@ -68,7 +68,7 @@ impl Deletion {
             resource,
             observed: object.into(),
             reason: reason.into(),
-            precondition: Precondition::Revision,
+            precondition: DeletePrecondition::Revision,
             grace_seconds: None,
             propagation: Propagation::Background,
         }
@@ -76,7 +76,7 @@ impl Deletion {
 
     /// For a running pod or Job. Its status can change faster than a cache follows, which must not keep it alive.
     pub(crate) fn while_owned_as_observed(self) -> Self {
-        Self { precondition: Precondition::Ownership, ..self }
+        Self { precondition: DeletePrecondition::Ownership, ..self }
     }
 
     pub(crate) fn with_grace_seconds(self, grace_seconds: Option<i64>) -> Self {
@@ -133,7 +133,7 @@ impl From<&Value> for Observed {
     }
 }
 
-impl From<Deletion> for Act {
+impl From<Deletion> for PlannedRequest {
     fn from(deletion: Deletion) -> Self {
         Action::Delete(deletion).into()
     }

@@ -70,10 +70,10 @@ impl Cluster {
 
     /// Makes at most so many writes of one plan, and returns their number.
     fn reconcile(&mut self, item: &str, writes: usize) -> usize {
-        let acts = plan_for(&self.caches(), &CONTROLLER, item).steps.into_iter().flat_map(|step| step.acts);
+        let requests = plan_for(&self.caches(), &CONTROLLER, item).steps.into_iter().flat_map(|step| step.requests);
         let mut count = 0;
-        for act in acts.take(writes) {
-            match act.action {
+        for request in requests.take(writes) {
+            match request.action {
                 Action::Create { resource, body } => self.put(&resource, body),
                 Action::Patch { resource, key, patch, .. } => {
                     merge(self.get(&format!("{} {key}", resource.plural)), patch)

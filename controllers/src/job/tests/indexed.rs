@@ -38,8 +38,9 @@ fn every_index_has_a_pod_that_knows_it() {
 
 /// The pods that a reconcile creates.
 fn pods_created(caches: &crate::framework::caches::Caches) -> Vec<Value> {
-    let acts = testing::plan_for(caches, &super::CONTROLLER, "jobs a/sum").steps.into_iter().flat_map(|step| step.acts);
-    let created = acts.filter_map(|act| match act.action {
+    let requests =
+        testing::plan_for(caches, &super::CONTROLLER, "jobs a/sum").steps.into_iter().flat_map(|step| step.requests);
+    let created = requests.filter_map(|request| match request.action {
         Action::Create { body, .. } => Some(body),
         _ => None,
     });

@@ -65,7 +65,7 @@ impl Restore<'_> {
                 let mut body =
                     json!(VolumeBackup::new(&name, build!(VolumeBackupSpec { claim_name: record.claim.clone() })));
                 Unstructured::edit(&mut body).metadata().namespace().set_json(json!(namespace));
-                self.acts.push(Action::Create { resource: VOLUME_BACKUPS, body }.into());
+                self.requests.push(Action::Create { resource: VOLUME_BACKUPS, body }.into());
                 continue;
             };
             if request.spec.id.is_some() || request.spec.claim_name != record.claim {
@@ -74,7 +74,7 @@ impl Restore<'_> {
             if let Some(failure) = request.status.as_ref().and_then(|status| condition::failure(&status.conditions)) {
                 // It may be too large to copy while its pods run, and needs no copy once they have stopped.
                 if !is_last && (is_large_and_plain(volume) || failure.message.contains(READ_LIVE)) {
-                    self.acts.clear();
+                    self.requests.clear();
                     return Ok(Turn::Next(Step::Stopping));
                 }
                 return Err(format!("cannot back {namespace}/{} up: {}", record.claim, failure.message));
@@ -89,7 +89,7 @@ impl Restore<'_> {
             let listed = State::parse(annotation(volume, STATE)).backups;
             ids.extend(listed.into_iter().map(|backup| backup.id).find(|id| request.id() == Some(id)));
         }
-        if ids.len() < volumes.len() || !self.acts.is_empty() {
+        if ids.len() < volumes.len() || !self.requests.is_empty() {
             let what = if is_last { "the rest of the data" } else { "the data while the pods run" };
             return Ok(Turn::Busy(format!("backing up {what}{}", busy.concat())));
         }
@@ -120,7 +120,7 @@ impl Restore<'_> {
             let annotations = json!({"pv.kubernetes.io/provisioned-by": DRIVER});
             let metadata = json!({"name": record.other, "annotations": annotations, "finalizers": [FINALIZER]});
             let body = json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": metadata, "spec": spec});
-            self.acts.push(Action::Create { resource: PERSISTENT_VOLUMES, body }.into());
+            self.requests.push(Action::Create { resource: PERSISTENT_VOLUMES, body }.into());
         }
         Ok(())
     }
@@ -151,7 +151,7 @@ impl Restore<'_> {
             let task = self.task(record, &other);
             let (order, key) = (json!(task).to_string(), storage_tasks::key(LOCAL_OWNER, &Task::Restore(task)));
             if annotation(&other, RESTORING) != order {
-                self.acts.push(patch(
+                self.requests.push(patch(
                     PERSISTENT_VOLUMES,
                     &other,
                     "",
@@ -168,7 +168,7 @@ impl Restore<'_> {
                 }
             }
         }
-        if restored.len() < volumes.len() || !self.acts.is_empty() {
+        if restored.len() < volumes.len() || !self.requests.is_empty() {
             return Ok(Turn::Busy(busy.join("; ")));
         }
         self.status
@@ -188,7 +188,7 @@ impl Restore<'_> {
                 // The claim was deleted, and the new data stays with the second volume.
                 let change = json!({"metadata": {"annotations": {RESTORING: null}}});
                 let other = other.filter(|other| !annotation(other, RESTORING).is_empty());
-                self.acts.extend(other.map(|other| patch(PERSISTENT_VOLUMES, &other, "", change)));
+                self.requests.extend(other.map(|other| patch(PERSISTENT_VOLUMES, &other, "", change)));
                 continue;
             };
             if handle(&own) == record.former_handle {
@@ -198,22 +198,22 @@ impl Restore<'_> {
                 let mut spec = data(self.node(), &record.other, pool, record.capacity);
                 let wrap = other.as_ref().and_then(|it| attribute(it, WRAP)).unwrap_or("true");
                 PersistentVolumeSpec::edit(&mut spec).csi().volume_attributes().insert(WRAP, wrap);
-                self.acts.push(patch(PERSISTENT_VOLUMES, &own, "", json!({"metadata": metadata, "spec": spec})));
+                self.requests.push(patch(PERSISTENT_VOLUMES, &own, "", json!({"metadata": metadata, "spec": spec})));
             } else if let Some(other) = other {
                 let mut spec =
                     data(&record.former_node, &record.former_handle, &record.former_pool, record.former_capacity);
                 let policy = if self.is_move() { reclaim_policy(&own) } else { "Retain" };
                 PersistentVolumeSpec::edit(&mut spec).persistent_volume_reclaim_policy().set(policy);
                 let change = json!({"metadata": {"annotations": {RESTORING: null}}, "spec": spec});
-                self.acts.push(patch(PERSISTENT_VOLUMES, &other, "", change));
+                self.requests.push(patch(PERSISTENT_VOLUMES, &other, "", change));
             } else if let Some(claim) = claim_of(self.caches, &own).filter(|_| record.capacity > record.former_capacity)
                 && bytes(storage(Claim::of(&claim).status().capacity())) < record.capacity
             {
                 let change = json!({"status": {"capacity": storage_of_size(record.capacity)}});
-                self.acts.push(patch(PERSISTENT_VOLUME_CLAIMS, &claim, "status", change));
+                self.requests.push(patch(PERSISTENT_VOLUME_CLAIMS, &claim, "status", change));
             }
         }
-        if self.acts.is_empty() && self.release() { Turn::Next(Step::Succeeded) } else { Turn::Busy(String::new()) }
+        if self.requests.is_empty() && self.release() { Turn::Next(Step::Succeeded) } else { Turn::Busy(String::new()) }
     }
 
     /// Withdraws the requests for backups, and has the new data deleted.
@@ -224,7 +224,7 @@ impl Restore<'_> {
                 names.iter().filter_map(|name| get(self.caches, &VOLUME_BACKUPS, &self.spec.namespace, name));
             let is_unsaved = |it: VolumeBackup| it.status.is_none_or(|status| status.id.is_none());
             let unsaved = requests.filter(|it| VolumeBackup::deserialize(it).is_ok_and(is_unsaved) && !is_deleting(it));
-            self.acts
+            self.requests
                 .extend(unsaved.map(|request| delete(VOLUME_BACKUPS, &request, "its VolumeRestore is being undone")));
             let is_in_use = self.volume(&record.name).is_some_and(|own| handle(&own) == record.other);
             let other = self.volume(&record.other).filter(|other| handle(other) == record.other && !is_in_use);
@@ -233,7 +233,7 @@ impl Restore<'_> {
             {
                 let spec = json!({"persistentVolumeReclaimPolicy": "Delete"});
                 let change = json!({"metadata": {"annotations": {RESTORING: null}}, "spec": spec});
-                self.acts.push(patch(PERSISTENT_VOLUMES, &other, "", change));
+                self.requests.push(patch(PERSISTENT_VOLUMES, &other, "", change));
             }
         }
     }

@@ -110,7 +110,7 @@ impl Restore<'_> {
         let pod = pods.iter().map(Pod::of).find(|pod| !matches!(pod.status().phase(), "Succeeded" | "Failed"));
         let choosing = Turn::Busy("choosing a node".to_owned());
         let node = match pod.map(|pod| (pod, pod.spec().node_name())) {
-            _ if self.spec.node.is_some() || !self.acts.is_empty() => return choosing,
+            _ if self.spec.node.is_some() || !self.requests.is_empty() => return choosing,
             Some((pod, "")) => {
                 let mut conditions = pod.status().conditions().iter();
                 let refusal = conditions.find(|it| it.type_() == "PodScheduled" && it.status() == "False");
@@ -132,7 +132,7 @@ impl Restore<'_> {
         node.map_or_else(Turn::Waiting, |node| {
             // One at a time, so that the next sees where the claims of the same workload are.
             let change = json!({"metadata": {"annotations": {SELECTED_NODE: node}}});
-            self.acts.push(patch(PERSISTENT_VOLUME_CLAIMS, claim, "", change));
+            self.requests.push(patch(PERSISTENT_VOLUME_CLAIMS, claim, "", change));
             choosing
         })
     }

@@ -97,7 +97,7 @@ impl Restore<'_> {
             // Without a grace period, a pod would go before its containers have ended.
             let grace_seconds = pod.grace().is_zero().then_some(1);
             let deletion = Deletion::new(PODS, &pod.json, format!("VolumeRestore {} restarts it", self.name));
-            self.acts.push(deletion.while_owned_as_observed().with_grace_seconds(grace_seconds).into());
+            self.requests.push(deletion.while_owned_as_observed().with_grace_seconds(grace_seconds).into());
         }
     }
 
@@ -120,7 +120,7 @@ impl Restore<'_> {
         for pod in self.pods().iter().filter(|it| it.has_controller && is_deleting(&it.json) && !it.has_started()) {
             if !pod.node.is_empty() && !nodes.contains(&pod.node) && !is_ready(self.caches, &pod.node) {
                 let reason = format!("it never started on its dead node, and holds up VolumeRestore {}", self.name);
-                self.acts.push(Deletion::new(PODS, &pod.json, reason).with_grace_seconds(Some(0)).into());
+                self.requests.push(Deletion::new(PODS, &pod.json, reason).with_grace_seconds(Some(0)).into());
             }
         }
     }
@@ -132,11 +132,11 @@ impl Restore<'_> {
             annotation(it, HOLD) == self.name && view::metadata(it).annotations().get(CANDIDATE_NODES) == Some(&nodes)
         };
         let change = json!({"metadata": {"annotations": {HOLD: self.name, CANDIDATE_NODES: nodes}}});
-        let acts = Vec::from_iter(
+        let requests = Vec::from_iter(
             volumes.iter().filter(|it| !is_set(it)).map(|it| patch(PERSISTENT_VOLUMES, it, "", change.clone())),
         );
-        let is_done = acts.is_empty();
-        self.acts.extend(acts);
+        let is_done = requests.is_empty();
+        self.requests.extend(requests);
         is_done
     }
 
@@ -145,9 +145,9 @@ impl Restore<'_> {
         let volumes = self.status.volumes.iter().filter_map(|record| self.volume(&record.name));
         let change = json!({"metadata": {"annotations": {HOLD: null, CANDIDATE_NODES: null}}});
         let held = volumes.filter(|volume| annotation(volume, HOLD) == self.name);
-        let acts = Vec::from_iter(held.map(|volume| patch(PERSISTENT_VOLUMES, &volume, "", change.clone())));
-        let is_done = acts.is_empty();
-        self.acts.extend(acts);
+        let requests = Vec::from_iter(held.map(|volume| patch(PERSISTENT_VOLUMES, &volume, "", change.clone())));
+        let is_done = requests.is_empty();
+        self.requests.extend(requests);
         is_done
     }
 
@@ -196,7 +196,7 @@ impl Restore<'_> {
             Some(pod) if self.step_age() > pod.grace().saturating_add(STOP_MARGIN) => {
                 Err(format!("the pod {} does not stop: see `kontiki why`", pod.name))
             }
-            None if self.acts.is_empty() => {
+            None if self.requests.is_empty() => {
                 Ok(Turn::Next(if self.status.node.is_some() { Step::Exchanging } else { Step::Placing }))
             }
             _ => Ok(busy),
@@ -276,6 +276,6 @@ impl Restore<'_> {
                 return Turn::Busy("letting the pods start where they were".to_owned());
             }
         }
-        if self.acts.is_empty() { Turn::Next(Step::Failed) } else { Turn::Busy(String::new()) }
+        if self.requests.is_empty() { Turn::Next(Step::Failed) } else { Turn::Busy(String::new()) }
     }
 }

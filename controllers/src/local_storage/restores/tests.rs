@@ -100,9 +100,10 @@ impl World {
 
     /// One reconcile, and what the rest of the cluster does after it.
     fn step(&mut self) {
-        for act in plan_for(&self.caches, &CONTROLLER, "volumerestores r").steps.into_iter().flat_map(|step| step.acts)
+        for request in
+            plan_for(&self.caches, &CONTROLLER, "volumerestores r").steps.into_iter().flat_map(|step| step.requests)
         {
-            match act.action {
+            match request.action {
                 Action::Patch { resource, key, patch, .. } => self.change(&resource, &key, &patch),
                 Action::Create { mut body, .. } if body["kind"] == "VolumeBackup" => {
                     body["status"] = json!({"id": "saved"});

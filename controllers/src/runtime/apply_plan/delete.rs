@@ -7,9 +7,9 @@ use futures_util::stream::{self, StreamExt};
 use http::Method;
 use serde_json::{Value, json};
 
-use super::{CONCURRENT_ACTS, Failed, METADATA, METADATA_LIST, get_metadata, gone_is_fine, visit_page, write};
+use super::{CONCURRENT_REQUESTS, Failed, METADATA, METADATA_LIST, get_metadata, gone_is_fine, visit_page, write};
 use crate::framework::caches::resources::{EVENTS, NAMESPACES};
-use crate::framework::plan::{Deletion, Observed, Precondition};
+use crate::framework::plan::{DeletePrecondition, Deletion, Observed};
 use crate::runtime::{Acting, object_path};
 
 /// A list page of a deletion of everything.
@@ -64,7 +64,8 @@ pub(in crate::runtime) async fn one(acting: &Acting, deletion: &Deletion) -> Res
 
         let Some(current) = read(acting, resource, &observed.key, Some(&observed.uid)).await? else { return Ok(()) };
         let current = Observed::from(&current);
-        let still_holds = deletion.precondition == Precondition::Ownership && observed.has_same_ownership(&current);
+        let still_holds =
+            deletion.precondition == DeletePrecondition::Ownership && observed.has_same_ownership(&current);
         if !still_holds || attempts == ATTEMPTS {
             return Err(conflict.into());
         }
@@ -92,7 +93,7 @@ pub(super) async fn contents(acting: &Acting, resource: &Resource, namespace: &s
     }
 
     let requests = stream::iter(deletions).map(|deletion| async move { one(acting, &deletion).await });
-    let outcomes: Vec<Result<(), Failed>> = requests.buffer_unordered(CONCURRENT_ACTS).collect().await;
+    let outcomes: Vec<Result<(), Failed>> = requests.buffer_unordered(CONCURRENT_REQUESTS).collect().await;
     outcomes.into_iter().collect()
 }
 
@@ -107,12 +108,12 @@ mod tests {
 
     use super::*;
     use crate::framework::caches::resources::PODS;
-    use crate::framework::plan::{Act, Action, Confirm, Plan};
+    use crate::framework::plan::{Action, Plan, PlannedRequest, Precondition};
     use crate::runtime::apply_plan::apply_plan;
 
-    /// Applies the acts in turn against a server that sends these responses. A `code` in a response is its status.
+    /// Applies the requests in turn against a server that sends these responses. A `code` in a response is its status.
     /// Returns each request's method with the revision that it requires, and then the reason of the plan's failure.
-    async fn exchange(acts: Vec<Act>, responses: &[Value]) -> String {
+    async fn exchange(planned: Vec<PlannedRequest>, responses: &[Value]) -> String {
         let requests = Arc::new(Mutex::new(Vec::new()));
         let (log, mut responses) = (requests.clone(), Vec::from(responses).into_iter());
         let server = tower::service_fn(move |request: http::Request<Body>| {
@@ -128,7 +129,7 @@ mod tests {
             }
         });
         let mut plan = Plan::default();
-        acts.into_iter().for_each(|act| plan.act(act));
+        planned.into_iter().for_each(|request| plan.request(request));
 
         let acting = Acting::with_client(kube::Client::new(server, "default"));
         let applied = apply_plan(&acting, &EventRecorder::new("test", "host").0, plan).await;
@@ -175,7 +176,7 @@ mod tests {
     async fn a_path_that_is_not_served_says_nothing_of_an_object() {
         let key = || Key::new("", "owner");
         for (response, expected) in [(not_found("owner"), "GET DELETE5"), (not_found(""), "GET NotFound")] {
-            let absent = Action::Confirm(Confirm::Absent { resource: PODS, key: key(), uid: None });
+            let absent = Action::Confirm(Precondition::Absent { resource: PODS, key: key(), uid: None });
             assert_eq!(exchange(vec![absent.into(), deletion().into()], &[response, json!({})]).await, expected);
         }
         let patch = Action::Patch { resource: PODS, key: key(), subresource: "", patch: json!({}) };
@@ -192,7 +193,7 @@ mod tests {
             let responses = [json!({"metadata": {}, "items": [pod("p1", 5, "r1")]}), current.clone(), json!({})];
             assert_eq!(exchange(vec![all.into()], &responses).await, emptied);
 
-            let alive = Confirm::Alive { resource: PODS, key: Key::new("a", "owner"), uid: "old".to_owned() };
+            let alive = Precondition::Alive { resource: PODS, key: Key::new("a", "owner"), uid: "old".to_owned() };
             assert_eq!(exchange(vec![Action::Confirm(alive).into()], &[current]).await, confirmed);
         }
     }

@@ -27,7 +27,7 @@ const KUBERNETES_PERIOD: Duration = Duration::from_secs(5);
 const RECHECK: Duration = Duration::from_secs(2);
 
 /// What the leader makes of a node's silence.
-pub(super) enum Standing {
+pub(super) enum NodeLiveness {
     /// Its Lease has not lapsed.
     Renewing,
     /// Its Lease has lapsed, but its pods may well be running. It only gets no new ones.
@@ -47,9 +47,9 @@ impl Verdict {
     }
 }
 
-/// A node's standing, and the time after which it may be another although no object has changed.
+/// A node's liveness, and the time after which it may be another although no object has changed.
 pub(super) struct Judgement {
-    pub(super) standing: Standing,
+    pub(super) liveness: NodeLiveness,
     pub(super) recheck: Option<Duration>,
 }
 
@@ -57,8 +57,8 @@ impl Judgement {
     /// Judges a node that nobody observes.
     pub(super) fn by_lease(silent_for: Duration, grace: Duration) -> Self {
         match grace.saturating_sub(silent_for) {
-            Duration::ZERO => Self { standing: Standing::Lost(Verdict { is_confirmed: false }), recheck: None },
-            left => Self { standing: Standing::Renewing, recheck: Some(left) },
+            Duration::ZERO => Self { liveness: NodeLiveness::Lost(Verdict { is_confirmed: false }), recheck: None },
+            left => Self { liveness: NodeLiveness::Renewing, recheck: Some(left) },
         }
     }
 }
@@ -86,9 +86,9 @@ pub(super) fn judge(context: &Context<'_>, entry: &Cached, node: &Node) -> Judge
     if is_confirmed || silent_for >= patience || is_tainted_out_of_service(node) {
         let interval = if votes.reported > votes.missing { RECHECK } else { grace };
         let recheck = (!is_confirmed && votes.reported > 0).then_some(interval);
-        return Judgement { standing: Standing::Lost(Verdict { is_confirmed }), recheck };
+        return Judgement { liveness: NodeLiveness::Lost(Verdict { is_confirmed }), recheck };
     }
-    Judgement { standing: Standing::Suspected, recheck: Some(RECHECK.min(patience - silent_for)) }
+    Judgement { liveness: NodeLiveness::Suspected, recheck: Some(RECHECK.min(patience - silent_for)) }
 }
 
 /// What the agents say of one node.
@@ -147,7 +147,7 @@ pub(super) fn last_heard(context: &Context<'_>, node: &Cached) -> Instant {
         Some(lease) => lease.received.max(node.received),
         None => node.received,
     };
-    context.caches.reprieved(name).map_or(heard, |reprieved| reprieved.max(heard))
+    context.caches.grace_period_start(name).map_or(heard, |grace_period_start| grace_period_start.max(heard))
 }
 
 fn renewed(lease: &Cached) -> bool {
