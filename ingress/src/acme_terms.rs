@@ -24,7 +24,7 @@ const CERT_MANAGER: [&str; 3] = ["cert-manager.io/cluster-issuer", "cert-manager
 
 /// A certificate that an object names. Nothing in it has been checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wish {
+pub struct RequestedCertificate {
     /// The namespace of its Secret.
     pub namespace: String,
     /// The name of its Secret.

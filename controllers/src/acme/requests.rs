@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ::ingress::acme::{ANNOTATION, NAMES_MAX, RETRY, Wish as NamedCertificate, is_requested};
+use ::ingress::acme::{ANNOTATION, NAMES_MAX, RETRY, RequestedCertificate, is_requested};
 use ::ingress::translate::Metadata;
 use ::ingress::translate::gateway::{GROUP, Gateway};
 use ::ingress::translate::ingress::{Claims, Ingress};
@@ -44,7 +44,7 @@ pub(crate) struct Requester {
     proxy: Key,
     retry: Option<String>,
     /// The certificates that it names, until they are checked.
-    pub(super) certificates: Vec<NamedCertificate>,
+    pub(super) certificates: Vec<RequestedCertificate>,
     pub(crate) notices: Notices,
 }
 
@@ -104,7 +104,7 @@ impl Requester {
     }
 
     /// Takes certificates while its namespace has room for their hosts.
-    fn take(&mut self, certificates: Vec<NamedCertificate>, room: &mut usize) {
+    fn take(&mut self, certificates: Vec<RequestedCertificate>, room: &mut usize) {
         for mut named in certificates {
             let names = named.hosts.len().max(1);
             if names > *room {
@@ -176,19 +176,19 @@ fn too_many_hosts() -> String {
 }
 
 /// The proxy of an object, and the certificates that it names.
-fn named_certificates(caches: &Caches, kind: &str, entry: &Cached) -> Result<(Key, Vec<NamedCertificate>), String> {
+fn named_certificates(caches: &Caches, kind: &str, entry: &Cached) -> Result<(Key, Vec<RequestedCertificate>), String> {
     let foreign = "only the built-in proxy responds to challenges: give it the class kontiki, or use cert-manager";
     let unreadable = |error: serde_json::Error| format!("it cannot be read: {error}");
     match kind {
         INGRESS => {
             let ingress: Ingress = entry.decode().map_err(unreadable)?;
             let proxy = Classes::of(caches).proxy_of(&ingress).ok_or(foreign)?;
-            Ok((proxy, ingress.wishes()))
+            Ok((proxy, ingress.requested_certificates()))
         }
         GATEWAY => {
             let gateway: Gateway = entry.decode().map_err(unreadable)?;
             let proxy = crate::gateway::proxy_of(caches, &Key::of(&entry.object)).ok_or(foreign)?;
-            let certificates = gateway.wishes();
+            let certificates = gateway.requested_certificates();
             if certificates.is_empty() {
                 Err("no listener names a Secret: add one with HTTPS, a hostname and tls.certificateRefs".to_owned())
             } else if gateway.takes_challenges() {
@@ -284,7 +284,7 @@ struct Foreign {
     written: BTreeMap<Key, bool>,
 }
 
-fn check_secret(caches: &Caches, foreign: &mut Foreign, key: &Key, named: &NamedCertificate) -> Result<(), Notice> {
+fn check_secret(caches: &Caches, foreign: &mut Foreign, key: &Key, named: &RequestedCertificate) -> Result<(), Notice> {
     let is_foreign = |entry: Cached| !entry.decode::<Secret>().is_ok_and(|stored| secret::is_own(&stored));
     let of_cert_manager = foreign
         .of_cert_manager

@@ -21,6 +21,7 @@ use super::resolver::Resolver;
 use super::{Cluster, Configuration, Metadata, Reference};
 use crate::route_table::{self, Action, Guard, Host, Rule, ServerName, Transport, VirtualHost};
 
+mod acme;
 mod conditions;
 mod features;
 mod filters;
@@ -32,7 +33,6 @@ mod policies;
 mod rules;
 mod status;
 pub mod views;
-mod wishes;
 
 /// The API group.
 pub const GROUP: &str = "gateway.networking.k8s.io";

@@ -23,6 +23,7 @@ use crate::route_table::{
     VirtualHost,
 };
 
+mod acme;
 mod annotations;
 mod bounds;
 mod certificates;
@@ -32,7 +33,6 @@ pub(super) mod foreign;
 mod guards;
 mod https_redirect;
 mod objects;
-mod wishes;
 
 /// The proxy's port for HTTP.
 pub const HTTP_PORT: u16 = 80;

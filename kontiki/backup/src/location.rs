@@ -35,9 +35,9 @@ pub type Pieces = BoxStream<'static, Result<Bytes>>;
 /// A failure that waiting does not mend, such as a missing bucket or refused credentials.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct Lasting(pub(crate) String);
+pub struct PermanentError(pub(crate) String);
 
-impl Lasting {
+impl PermanentError {
     /// The text names the cause and the fix.
     pub fn new(text: impl Into<String>) -> Self {
         Self(text.into())
@@ -131,7 +131,7 @@ impl Location {
             Kind::Directory(path) => Backend::Directory(path.clone()),
             Kind::S3(address) => {
                 let bucket = Bucket::open(address, access, bandwidth.clone());
-                Backend::S3(Box::new(bucket.map_err(|error| Lasting(format!("{error:#}")))?))
+                Backend::S3(Box::new(bucket.map_err(|error| PermanentError(format!("{error:#}")))?))
             }
         };
         Ok(Storage(backend, bandwidth.clone()))

@@ -15,7 +15,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::json;
 use tokio::sync::Semaphore;
 
-use crate::location::{Lasting, Storage, VOLUMES};
+use crate::location::{PermanentError, Storage, VOLUMES};
 
 /// The file whose presence makes a directory a repository.
 pub const CONFIG: &str = "config";
@@ -228,7 +228,7 @@ impl<'a> Repository<'a> {
             return Ok(Some(Header { config, keys }));
         }
         let lost = || format!("{} has lost its config or its keys: put them back, or move it aside", self.path(""));
-        ensure!(self.ids("data").await?.is_empty(), Lasting(lost()));
+        ensure!(self.ids("data").await?.is_empty(), PermanentError(lost()));
         Ok(None)
     }
 
@@ -244,7 +244,7 @@ impl<'a> Repository<'a> {
         for (rank, id, file) in attempts {
             let Some(master) = file.open(&passwords[rank]).await? else { continue };
             let damaged = || format!("{} is damaged: put it back, or move its directory aside", self.path(CONFIG));
-            ensure!(master.open(&header.config).is_some(), Lasting(damaged()));
+            ensure!(master.open(&header.config).is_some(), PermanentError(damaged()));
             let quick = (file.work() <= QUICK_COST).then(|| id.clone());
             return Ok(Some(Key { master, password: passwords[rank].clone(), quick }));
         }
@@ -282,7 +282,7 @@ impl<'a> Repository<'a> {
         let file = format!("snapshots/{id}");
         let Some(sealed) = self.read(&file).await? else { return Ok(None) };
         let json = key.master.open(&sealed).filter(|_| id_of(&sealed) == id).and_then(decompressed);
-        json.map(Some).ok_or_else(|| anyhow!(Lasting(format!("{} is damaged: delete it", self.path(&file)))))
+        json.map(Some).ok_or_else(|| anyhow!(PermanentError(format!("{} is damaged: delete it", self.path(&file)))))
     }
 }
 

@@ -24,7 +24,7 @@ use kontiki_api::{
 };
 use kontiki_backup::{
     key::RecoveryKey,
-    location::{Lasting, Location, Storage},
+    location::{Location, PermanentError, Storage},
     restic::{self, CONFIG, is_id},
 };
 use kube::api::ListParams;
@@ -76,7 +76,7 @@ pub(crate) fn routes(service: &Arc<JoinService>, args: &BackupArgs) -> Result<Ro
 /// A node repeats a request after 503, and gives up after 409.
 fn respond(result: Result<Response>) -> Response {
     match result {
-        Err(error) if error.is::<Lasting>() => failure(&Status::failure(Reason::Conflict, format!("{error:#}"))),
+        Err(error) if error.is::<PermanentError>() => failure(&Status::failure(Reason::Conflict, format!("{error:#}"))),
         result => admin_routes::respond(result),
     }
 }
@@ -166,7 +166,7 @@ impl Routes {
     }
 
     fn location(&self) -> Result<&Location> {
-        Ok(self.args.destination().ok_or_else(|| Lasting::new(NO_BACKUP_PLACE))?)
+        Ok(self.args.destination().ok_or_else(|| PermanentError::new(NO_BACKUP_PLACE))?)
     }
 
     fn storage(&self) -> Result<Arc<Storage>> {
@@ -229,7 +229,7 @@ impl Routes {
             }
             // restic refuses to create a repository where an interrupted attempt has left a key.
             (Target::Repository, "POST") => {
-                ensure!(repository.header().await?.is_none(), Lasting::new("the repository exists already"));
+                ensure!(repository.header().await?.is_none(), PermanentError::new("the repository exists already"));
                 for id in repository.ids("keys").await? {
                     storage.remove(&repository.path(&format!("keys/{id}"))).await?;
                 }

@@ -40,7 +40,7 @@ pub(crate) use crate::services::{DNS_PORT as PORT, DNS_SERVICE as SERVICE};
 use control::Sockets;
 pub use custom::Custom;
 pub use metrics::metrics_text;
-use resolver::{Answer, Begun, Resolver};
+use resolver::{Begun, Reply, Resolver};
 pub use supervisor::{Supervisor, clean_up};
 use upstream::{DATAGRAM_MAX, Transport, Upstream};
 pub use zone::Zone;
@@ -259,7 +259,7 @@ async fn answer_datagrams(
         }
         let question = &buffer[..length];
         match resolver.begin(question) {
-            Begun::Answer(answer) => send(&socket, client, &answer, question).await,
+            Begun::Reply(answer) => send(&socket, client, &answer, question).await,
             Begun::Ask(lookup, key) => {
                 let Some(permit) = shares.take(&key.forward).zip(waiting.clone().try_acquire_owned().ok()) else {
                     tracing::debug!(%client, "too many DNS queries in flight; dropped one");
@@ -279,14 +279,14 @@ async fn answer_datagrams(
     tokio::time::timeout(DRAIN_LIMIT, waiting.acquire_many(WAITING_MAX)).await.ok();
 }
 
-async fn send(socket: &UdpSocket, client: SocketAddr, answer: &Answer, question: &[u8]) {
+async fn send(socket: &UdpSocket, client: SocketAddr, answer: &Reply, question: &[u8]) {
     metrics::count_response(answer.code());
     let bytes = match answer {
-        Answer::Own(message) => {
+        Reply::Own(message) => {
             let most = Message::from_vec(question).map_or(512, |question| question.max_payload().min(DATAGRAM_MAX));
             datagram(message, most)
         }
-        Answer::Passed(bytes) => Ok(bytes.clone()),
+        Reply::Passed(bytes) => Ok(bytes.clone()),
     };
     match bytes {
         Ok(bytes) => {
@@ -321,14 +321,14 @@ async fn answer_connection(resolver: &Resolver, mut stream: TcpStream) {
             let mut question = vec![0; usize::from(length)];
             tokio::time::timeout(IDLE, stream.read_exact(&mut question)).await??;
             let answer = match resolver.begin(&question) {
-                Begun::Answer(answer) => answer,
+                Begun::Reply(answer) => answer,
                 Begun::Ask(lookup, key) => resolver.go_on(lookup, key, &question, Transport::Tcp).await,
                 Begun::Nothing => return io::Result::Ok(()),
             };
             metrics::count_response(answer.code());
             let bytes = match answer {
-                Answer::Own(message) => message.to_vec().map_err(io::Error::other)?,
-                Answer::Passed(bytes) => bytes,
+                Reply::Own(message) => message.to_vec().map_err(io::Error::other)?,
+                Reply::Passed(bytes) => bytes,
             };
             let length = u16::try_from(bytes.len()).map_err(io::Error::other)?;
             let answer = [&length.to_be_bytes(), bytes.as_slice()].concat();

@@ -3,7 +3,7 @@
 //!
 //! Everything is idempotent and derived from the pod UID, so a restarted agent finds its earlier work.
 //! [`PodNetwork::retain`] removes what belongs to no pod. Masquerading, host ports and source address checks are in
-//! `firewall`. `reconcile` and `upkeep` keep the host as it should be, and `monitor` reports what pods cannot reach.
+//! `firewall`. `reconcile` and `resync` keep the host as it should be, and `monitor` reports what pods cannot reach.
 
 pub(crate) mod address_pool;
 mod advice;
@@ -26,11 +26,11 @@ pub mod observations;
 mod places;
 mod probe;
 mod reconcile;
+mod resync;
 mod routes;
 pub mod service_routes;
 pub(crate) mod sysctl;
 pub(crate) mod targets;
-mod upkeep;
 pub(crate) mod veth;
 pub(crate) mod vxlan;
 pub mod wireguard;
@@ -49,7 +49,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use crate::locks::Locks;
-use crate::pod_health::{ByNode, Corrections};
+use crate::pod_health::{ByNode, ReadinessOverrides};
 use address_pool::AddressPool;
 pub use address_pool::AllocateError;
 use cidr::Cidr;
@@ -302,10 +302,10 @@ impl PodNetwork {
     }
 
     /// Replaces what is known of the pods of `node`.
-    pub fn set_pod_health(&self, node: &str, corrections: Corrections) {
-        self.pod_health.send_if_modified(|known| match corrections.is_empty() {
+    pub fn set_pod_health(&self, node: &str, overrides: ReadinessOverrides) {
+        self.pod_health.send_if_modified(|known| match overrides.is_empty() {
             true => known.remove(node).is_some(),
-            false => known.insert(node.to_owned(), corrections.clone()) != Some(corrections),
+            false => known.insert(node.to_owned(), overrides.clone()) != Some(overrides),
         });
     }
 

@@ -24,12 +24,12 @@ impl PodId {
     }
 }
 
-/// Pods of one node of which the API may say otherwise, and whether each is ready.
-pub type Corrections = BTreeMap<PodId, bool>;
+/// The readiness of those pods of one node for which the API may be out of date.
+pub type ReadinessOverrides = BTreeMap<PodId, bool>;
 /// By the name of the node. No entry is empty.
-pub(crate) type ByNode = BTreeMap<String, Corrections>;
+pub(crate) type ByNode = BTreeMap<String, ReadinessOverrides>;
 
-/// The slice of `service` with the corrections applied.
+/// The slice of `service` with the overrides applied.
 pub(crate) fn correct<'a>(service: &Service, slice: &'a EndpointSlice, known: &ByNode) -> Cow<'a, EndpointSlice> {
     let mut corrected = Cow::Borrowed(slice);
     let manager = || slice.metadata.labels.as_ref()?.get(MANAGED_BY.0);

@@ -73,7 +73,7 @@ pub(crate) struct Placement {
 }
 
 /// The shim's ends of the pipes through which a new process is let go and reports a fault.
-pub(crate) struct Reins {
+pub(crate) struct SyncPipes {
     go: OwnedFd,
     fault: OwnedFd,
 }
@@ -102,7 +102,7 @@ impl Container {
         let log = LogFile::open(&setup.log_path)
             .map_err(|error| Refusal::create(format!("log file {}: {error}", setup.log_path.display())))?;
         let io = |error: io::Error| Refusal::create(format!("creating a process: {error}"));
-        let (ends, reins, mut streams) = pipes(setup).map_err(|error| io(error.into()))?;
+        let (ends, sync, mut streams) = pipes(setup).map_err(|error| io(error.into()))?;
         for end in &ends.stdio {
             own(end, plan.bounds.uid_on_node()).map_err(|error| io(error.into()))?;
         }
@@ -126,7 +126,7 @@ impl Container {
         let paused = |pause| hooks.during(pause, &process);
         let released = match task {
             Some(_) => Ok(()),
-            None => release_in_steps(pid, &placement, &reins, |fault| words(fault, setup), paused),
+            None => release_in_steps(pid, &placement, &sync, |fault| words(fault, setup), paused),
         };
         let started = released.and_then(|()| streams.take_terminal());
         if let Err(refusal) = started.and_then(|()| hooks.after_start(&process)) {
@@ -317,17 +317,17 @@ pub(crate) fn clone_inside(member: &OwnedFd, cgroup: Option<BorrowedFd<'_>>) -> 
 }
 
 /// The pipes that hold a new process back, and the process's ends with these standard streams.
-pub(crate) fn reins(stdio: [OwnedFd; 3], console: Option<OwnedFd>) -> rustix::io::Result<(Ends, Reins)> {
+pub(crate) fn sync_pipes(stdio: [OwnedFd; 3], console: Option<OwnedFd>) -> rustix::io::Result<(Ends, SyncPipes)> {
     let ((go_read, go), (fault, fault_write)) = (pipe()?, pipe()?);
-    Ok((Ends { go: go_read, fault: fault_write, stdio, console }, Reins { go, fault }))
+    Ok((Ends { go: go_read, fault: fault_write, stdio, console }, SyncPipes { go, fault }))
 }
 
-fn pipes(setup: &ContainerSetup) -> rustix::io::Result<(Ends, Reins, Streams)> {
+fn pipes(setup: &ContainerSetup) -> rustix::io::Result<(Ends, SyncPipes, Streams)> {
     if setup.terminal {
         let flags = SocketFlags::CLOEXEC;
         let (near, far) = socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None)?;
-        let (ends, reins) = reins([null::open()?, null::open()?, null::open()?], Some(far))?;
-        return Ok((ends, reins, Streams { stdin: None, stdout: None, stderr: None, console: Some(near) }));
+        let (ends, sync) = sync_pipes([null::open()?, null::open()?, null::open()?], Some(far))?;
+        return Ok((ends, sync, Streams { stdin: None, stdout: None, stderr: None, console: Some(near) }));
     }
     let ((stdout, stdout_write), (stderr, stderr_write)) = (pipe()?, pipe()?);
     for end in [&stdout, &stderr] {
@@ -339,25 +339,25 @@ fn pipes(setup: &ContainerSetup) -> rustix::io::Result<(Ends, Reins, Streams)> {
         true => pipe().map(|(read, write)| (read, Some(write)))?,
         false => (null::open()?, None),
     };
-    let (ends, reins) = reins([stdin_read, stdout_write, stderr_write], None)?;
-    Ok((ends, reins, Streams { stdin, stdout: Some(stdout), stderr: Some(stderr), console: None }))
+    let (ends, sync) = sync_pipes([stdin_read, stdout_write, stderr_write], None)?;
+    Ok((ends, sync, Streams { stdin, stdout: Some(stdout), stderr: Some(stderr), console: None }))
 }
 
 /// Puts the new process where it belongs, lets it go, and waits until it has executed its program.
 pub(crate) fn release(
     pid: u32,
     placement: &Placement,
-    reins: &Reins,
+    sync: &SyncPipes,
     words: impl FnOnce(Fault) -> Refusal,
 ) -> Result<(), Refusal> {
-    release_in_steps(pid, placement, reins, words, |_| Ok(()))
+    release_in_steps(pid, placement, sync, words, |_| Ok(()))
 }
 
 /// As [`release`], for a process that pauses on its way.
 fn release_in_steps(
     pid: u32,
     placement: &Placement,
-    reins: &Reins,
+    sync: &SyncPipes,
     words: impl FnOnce(Fault) -> Refusal,
     paused: impl Fn(u16) -> Result<(), Refusal>,
 ) -> Result<(), Refusal> {
@@ -369,7 +369,7 @@ fn release_in_steps(
         drop(fs::write(format!("/proc/{pid}/oom_score_adj"), adjustment.to_string()));
     }
     loop {
-        match advance(reins)? {
+        match advance(sync)? {
             None => return Ok(()),
             Some(Fault { step: Step::Wait, index, errno: 0 }) => paused(index)?,
             Some(fault) => return Err(words(fault)),
@@ -378,10 +378,10 @@ fn release_in_steps(
 }
 
 /// Lets a waiting process go on; returns what it reports next, or `None` when it has executed its program.
-fn advance(reins: &Reins) -> Result<Option<Fault>, Refusal> {
+fn advance(sync: &SyncPipes) -> Result<Option<Fault>, Refusal> {
     let failed = |what: &str| Refusal::create(format!("starting the container's process: {what}"));
-    rustix::io::write(&reins.go, &[1]).map_err(|error| failed(&error.to_string()))?;
-    let mut wait = [PollFd::new(&reins.fault, PollFlags::IN)];
+    rustix::io::write(&sync.go, &[1]).map_err(|error| failed(&error.to_string()))?;
+    let mut wait = [PollFd::new(&sync.fault, PollFlags::IN)];
     loop {
         match rustix::event::poll(&mut wait, Some(&START_TIMEOUT)) {
             Ok(0) => return Err(failed("it hangs before exec")),
@@ -391,7 +391,7 @@ fn advance(reins: &Reins) -> Result<Option<Fault>, Refusal> {
         }
     }
     let mut bytes = [0; Fault::LEN];
-    match rustix::io::read(&reins.fault, &mut bytes) {
+    match rustix::io::read(&sync.fault, &mut bytes) {
         Ok(0) => Ok(None),
         Ok(Fault::LEN) => Fault::decode(bytes).map(Some).ok_or_else(|| failed("unknown fault")),
         Ok(_) => Err(failed("torn fault")),

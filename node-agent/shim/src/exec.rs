@@ -52,7 +52,7 @@ impl Exec {
             false => stdio.iter().try_for_each(|end| container::own(end, uid)),
         }
         .map_err(|error| io(error.into()))?;
-        let (ends, reins) = container::reins(stdio, None).map_err(|error| io(error.into()))?;
+        let (ends, sync) = container::sync_pipes(stdio, None).map_err(|error| io(error.into()))?;
         let group = container.placement.open().map_err(|error| io(error.into()))?;
         let profile = Profile::of(&container.bounds).map_err(|error| io(error.into()))?;
         let mut cloned = container::clone_inside(&container.pidfd, group.as_ref().map(AsFd::as_fd));
@@ -67,7 +67,7 @@ impl Exec {
             init::join(&Join { container, profile, bounds, program: &program, terminal: setup.terminal }, &ends)
         };
         drop(ends);
-        if let Err(refusal) = container::release(pid, &container.placement, &reins, |fault| words(fault, setup)) {
+        if let Err(refusal) = container::release(pid, &container.placement, &sync, |fault| words(fault, setup)) {
             child::kill(pid, &pidfd);
             return Err(refusal);
         }

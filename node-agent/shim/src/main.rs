@@ -4,6 +4,7 @@
 //! policy comes from the agent, which may restart while the shim runs. There is one shim per pod, so it is a
 //! single-threaded static program without an async runtime. It knows nothing of the API, images or networks.
 
+mod cancellation;
 mod child;
 mod clock;
 mod container;
@@ -15,7 +16,6 @@ mod logs;
 mod null;
 mod oci;
 mod overlay;
-mod patience;
 mod pause;
 mod plan;
 mod protocol;

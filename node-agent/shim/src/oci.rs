@@ -27,9 +27,9 @@ use rustix::{
 use serde_json::{Value, json};
 
 use crate::{
-    child,
+    cancellation, child,
     error::{Refusal, during},
-    null, overlay, patience,
+    null, overlay,
     plan::Plan,
     protocol::{ContainerSetup, Failure, GvisorSetup, OCI_PATH, OCI_TIMEOUT, OciSetup, PAUSE},
     sys,
@@ -94,7 +94,7 @@ pub(crate) struct Process {
 
 /// What the runtime's command, and so all that it starts, is given.
 #[derive(Default)]
-struct Surroundings<'a> {
+struct SpawnOptions<'a> {
     stdio: Option<&'a [OwnedFd; 3]>,
     cgroup_procs: Vec<PathBuf>,
     oom_score_adj: Option<i32>,
@@ -138,11 +138,11 @@ impl Runtime {
             fs::copy("/proc/self/exe", root.join(PAUSE))?;
             fs::write(self.dir.join(CONFIG), gvisor.config.to_string())
         };
-        let around =
-            Surroundings { cgroup_procs: gvisor.cgroup_procs.clone(), oom_score_adj: Some(0), ..Default::default() };
+        let options =
+            SpawnOptions { cgroup_procs: gvisor.cgroup_procs.clone(), oom_score_adj: Some(0), ..Default::default() };
         with_own_mounts(|| {
             prepare().map_err(during("preparing gVisor's sandbox"))?;
-            self.launch(&self.dir, &gvisor.id, false, &around)
+            self.launch(&self.dir, &gvisor.id, false, &options)
         })?;
         Ok(adopt(&self.dir, None)?.pid)
     }
@@ -172,25 +172,25 @@ impl Runtime {
         let unknown = "the pod has an OCI runtime, which this release of the agent does not know: recreate the pod";
         let mut config = setup.oci.clone().ok_or_else(|| Refusal::create(unknown))?;
         self.complete(&mut config, plan, beside);
-        let mut around = Surroundings { stdio: Some(stdio), oom_score_adj: setup.oom_score_adj, ..Default::default() };
+        let mut options = SpawnOptions { stdio: Some(stdio), oom_score_adj: setup.oom_score_adj, ..Default::default() };
         if !setup.hooks.is_empty() {
             // Hooks expect the node's namespaces and get the runtime's, so the container cannot inherit the pod's.
-            around.namespaces.extend(POD_NAMESPACES.map(|(_, name)| setup.node_namespaces.join(name)));
+            options.namespaces.extend(POD_NAMESPACES.map(|(_, name)| setup.node_namespaces.join(name)));
             for (kind, name) in POD_NAMESPACES {
                 join_namespace(&mut config, kind, name, std::process::id());
             }
         }
         if let Some(sandbox) = self.sandbox_pid {
             // For the process that serves the container's files.
-            around.cgroup_procs.clone_from(&setup.cgroup_procs);
-            around.cgroup_procs.extend(setup.cgroup2.as_ref().map(|group| group.join("cgroup.procs")));
+            options.cgroup_procs.clone_from(&setup.cgroup_procs);
+            options.cgroup_procs.extend(setup.cgroup2.as_ref().map(|group| group.join("cgroup.procs")));
             set_oom_score(&sandbox.to_string(), setup.oom_score_adj);
         }
         let console = setup.terminal.then(|| listen(bundle)).transpose().map_err(Refusal::create)?;
         let launched = with_own_mounts(|| {
             attach(plan, bundle, &mut config).map_err(during("mounting the container's files"))?;
             fs::write(bundle.join(CONFIG), config.to_string()).map_err(during(CONFIG))?;
-            self.launch(bundle, id, setup.terminal, &around)
+            self.launch(bundle, id, setup.terminal, &options)
         });
         let (runtime, process, oom_score_adj) = (Rc::clone(self), config["process"].take(), setup.oom_score_adj);
         let task = Task { runtime, id: id.to_owned(), bundle: bundle.to_owned(), process, oom_score_adj };
@@ -227,26 +227,26 @@ impl Runtime {
     }
 
     /// runc takes a container's streams at `create`, and gVisor at `start`.
-    fn launch(&self, bundle: &Path, id: &str, terminal: bool, around: &Surroundings<'_>) -> Result<(), String> {
+    fn launch(&self, bundle: &Path, id: &str, terminal: bool, options: &SpawnOptions<'_>) -> Result<(), String> {
         let (path, pid_file) = (bundle.to_string_lossy(), bundle.join(PID).to_string_lossy().into_owned());
         let mut create = vec!["create", "--bundle", &*path, "--pid-file", pid_file.as_str()];
         if terminal {
             create.extend(["--console-socket", CONSOLE]);
         }
         create.push(id);
-        self.run(bundle, &create, around)?;
-        self.run(bundle, &["start", id], around)
+        self.run(bundle, &create, options)?;
+        self.run(bundle, &["start", id], options)
     }
 
     /// Best effort: the agent kills and removes whatever is left.
     fn delete(&self, bundle: &Path, id: &str) {
-        let command = self.command(bundle, &["delete", "--force", id], &Surroundings::default());
+        let command = self.command(bundle, &["delete", "--force", id], &SpawnOptions::default());
         // gVisor waits until its processes have been reaped.
         command.and_then(|mut command| self.finish(&command.spawn()?, true)).ok();
     }
 
-    fn run(&self, bundle: &Path, args: &[&str], around: &Surroundings<'_>) -> Result<(), String> {
-        let ran = self.command(bundle, args, around).and_then(|mut command| self.finish(&command.spawn()?, false));
+    fn run(&self, bundle: &Path, args: &[&str], options: &SpawnOptions<'_>) -> Result<(), String> {
+        let ran = self.command(bundle, args, options).and_then(|mut command| self.finish(&command.spawn()?, false));
         let why = match ran {
             Ok(0) => return Ok(()),
             Ok(code) => last_error(bundle).unwrap_or_else(|| format!("exit code {code}")),
@@ -255,10 +255,10 @@ impl Runtime {
         Err(format!("{} {}: {why}", self.program, args[0]))
     }
 
-    fn command(&self, bundle: &Path, args: &[&str], around: &Surroundings<'_>) -> io::Result<Command> {
+    fn command(&self, bundle: &Path, args: &[&str], options: &SpawnOptions<'_>) -> io::Result<Command> {
         let log = bundle.join(LOG);
         File::create(&log)?;
-        let stream = |number: usize| match around.stdio {
+        let stream = |number: usize| match options.stdio {
             Some(stdio) => stdio[number].try_clone().map(Stdio::from),
             None => Ok(null::open()?.into()),
         };
@@ -266,8 +266,8 @@ impl Runtime {
         command.args(&self.flags).arg("--root").arg(self.dir.join("state"));
         command.arg("--log").arg(log).args(["--log-format", "json"]).args(args);
         command.current_dir(bundle).env("PATH", OCI_PATH).stdin(stream(0)?).stdout(stream(1)?).stderr(stream(2)?);
-        let (cgroup_procs, oom_score_adj) = (around.cgroup_procs.clone(), around.oom_score_adj);
-        let namespaces = around.namespaces.iter().map(File::open).collect::<io::Result<Vec<_>>>()?;
+        let (cgroup_procs, oom_score_adj) = (options.cgroup_procs.clone(), options.oom_score_adj);
+        let namespaces = options.namespaces.iter().map(File::open).collect::<io::Result<Vec<_>>>()?;
         sys::before_exec(&mut command, move || {
             sys::reset_signals();
             rustix::process::umask(Mode::from_raw_mode(0o022));
@@ -288,7 +288,7 @@ impl Runtime {
             true => rustix::process::wait(WaitOptions::NOHANG),
             false => rustix::process::waitpid(Some(pid), WaitOptions::NOHANG),
         };
-        let grace = if deletes { patience::CLEANUP } else { patience::WORK };
+        let grace = if deletes { cancellation::CLEANUP_GRACE } else { cancellation::WORK_GRACE };
         let began = Instant::now();
         while began.elapsed() < OCI_TIMEOUT {
             rustix::event::poll(&mut [PollFd::new(&pidfd, PollFlags::IN)], Some(&TICK)).ok();
@@ -298,9 +298,9 @@ impl Runtime {
                 }
                 self.reaped.borrow_mut().push((ended, status));
             }
-            if patience::is_over(grace) {
+            if cancellation::is_due(grace) {
                 child::kill(command.id(), &pidfd);
-                return Err(io::Error::other(patience::REASON));
+                return Err(io::Error::other(cancellation::REASON));
             }
         }
         child::kill(command.id(), &pidfd);
@@ -318,7 +318,7 @@ impl Task {
             return adopt(&self.bundle, console);
         }
         let wait = || -> io::Result<u32> {
-            let mut command = self.runtime.command(&self.bundle, &["wait", &self.id], &Surroundings::default())?;
+            let mut command = self.runtime.command(&self.bundle, &["wait", &self.id], &SpawnOptions::default())?;
             Ok(command.stdout(File::create(self.bundle.join(WAITED))?).spawn()?.id())
         };
         follow(wait().map_err(during("waiting for the container"))?, console)
@@ -358,8 +358,8 @@ impl Task {
             exec.extend(["--internal-pid-file", inner_file.as_str()]);
         }
         exec.push(&self.id);
-        let around = Surroundings { stdio: Some(stdio), oom_score_adj: self.oom_score_adj, ..Default::default() };
-        self.runtime.run(&self.bundle, &exec, &around)?;
+        let options = SpawnOptions { stdio: Some(stdio), oom_score_adj: self.oom_score_adj, ..Default::default() };
+        self.runtime.run(&self.bundle, &exec, &options)?;
         let inner = self.is_in_gvisor().then(|| fs::read_to_string(&inner_file)).transpose();
         Ok((adopt(&self.bundle, console.as_ref())?, inner.map_err(during(INNER_PID))?))
     }
@@ -370,7 +370,7 @@ impl Task {
         let mut kill = vec!["kill"];
         kill.extend(inner.into_iter().flat_map(|pid| ["--pid", pid.trim()]));
         kill.extend([self.id.as_str(), signal.as_str()]);
-        let sent = self.runtime.run(&self.bundle, &kill, &Surroundings::default());
+        let sent = self.runtime.run(&self.bundle, &kill, &SpawnOptions::default());
         sent.map_err(|message| Refusal { failure: Failure::NotFound, message })
     }
 

@@ -19,14 +19,13 @@ use rustix::{
 };
 
 use crate::{
-    clock,
+    cancellation, clock,
     container::Container,
     error::Refusal,
     exec::Exec,
     fence::Fence,
     logs::Drained,
     oci::Runtime,
-    patience,
     pause::Pause,
     protocol::{
         CONTAINERS, ContainerSetup, ExecSetup, FILES_MAX, Failure, PACKET_MAX, Reply, Request, SPEC_MAX, ToAgent,
@@ -120,10 +119,10 @@ impl Server {
 
     /// Serves until an agent asks for the end.
     pub(crate) fn run(&mut self) -> Result<(), Errno> {
-        patience::watch(Rc::clone(&self.listener));
+        cancellation::watch(Rc::clone(&self.listener));
         loop {
             if self.clients.is_empty() {
-                patience::reset();
+                cancellation::reset();
             }
             for source in self.wait()? {
                 match source {
@@ -187,7 +186,7 @@ impl Server {
                 self.clients.remove(0);
             }
             self.clients.push(client);
-            patience::agent_waits();
+            cancellation::agent_waits();
         }
     }
 
@@ -246,7 +245,7 @@ impl Server {
 
     fn serve(&mut self, client: usize) -> Flow {
         if client + 1 == self.clients.len() {
-            patience::reset();
+            cancellation::reset();
         }
         let (bytes, files) = match receive(&self.clients[client], &mut self.buffer) {
             Ok(Some(packet)) => packet,

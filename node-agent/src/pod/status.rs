@@ -18,9 +18,9 @@ use super::{init_containers, is_host_network, is_sidecar};
 
 pub(crate) use patch::{adopt_foreign, patch};
 
-/// What the status needs beside the plan's view.
+/// The addresses that a pod's status shows.
 #[derive(Debug, Clone)]
-pub(crate) struct Surroundings {
+pub(crate) struct PodAddresses {
     /// The node's addresses, the primary one first.
     pub(crate) host_ips: Vec<IpAddr>,
     /// The pod's own addresses, while it has some.
@@ -28,7 +28,7 @@ pub(crate) struct Surroundings {
 }
 
 /// The status of the pod in `view`, whose plan is `plan`.
-pub(crate) fn status(view: &View, plan: &Plan, around: &Surroundings) -> PodStatus {
+pub(crate) fn status(view: &View, plan: &Plan, addresses: &PodAddresses) -> PodStatus {
     let now = seconds(view.time_of_day);
     let mut status = view.previous.clone();
     status.observed_generation = view.pod.metadata.generation;
@@ -36,7 +36,7 @@ pub(crate) fn status(view: &View, plan: &Plan, around: &Surroundings) -> PodStat
     // The API server sets the class, and refuses a status with another.
     let class = view.pod.status.as_ref().and_then(|listed| listed.qos_class.clone());
     status.qos_class = class.or_else(|| Some(qos(view.pod).name().to_owned()));
-    addresses(view, around, &mut status);
+    set_addresses(view, addresses, &mut status);
     // A finished pod keeps its last word; what the runtime forgets of it changes nothing.
     if is_finished(view) {
         return status;
@@ -89,15 +89,15 @@ pub(crate) fn seconds(time: Timestamp) -> Timestamp {
     Timestamp::from_second(time.as_second()).unwrap_or(time)
 }
 
-fn addresses(view: &View, around: &Surroundings, status: &mut PodStatus) {
-    let host_ips: Vec<String> = around.host_ips.iter().map(ToString::to_string).collect();
+fn set_addresses(view: &View, addresses: &PodAddresses, status: &mut PodStatus) {
+    let host_ips: Vec<String> = addresses.host_ips.iter().map(ToString::to_string).collect();
     status.host_ips = Some(host_ips.iter().map(|ip| HostIP { ip: ip.clone() }).collect());
     status.host_ip = host_ips.first().cloned();
     let has_sandbox = view.sandbox.is_some_and(|sandbox| sandbox.state == SandboxState::Ready);
     let ips = match is_host_network(view.pod) {
         true if has_sandbox => host_ips,
         true => Vec::new(),
-        false => around.pod_ips.iter().map(ToString::to_string).collect(),
+        false => addresses.pod_ips.iter().map(ToString::to_string).collect(),
     };
     if let Some(first) = ips.first() {
         status.pod_ip = Some(first.clone());

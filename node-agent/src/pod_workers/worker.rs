@@ -35,7 +35,7 @@ use super::monotonic_clock::MonotonicClock;
 use crate::pod::events::PodEvents;
 use crate::pod::plan::{self, Action, View};
 use crate::pod::probes::{self, Kind, News, Probes, Programs};
-use crate::pod::status::{self, Surroundings};
+use crate::pod::status::{self, PodAddresses};
 use crate::pod::table::Eviction;
 use crate::pod::worker_state::{Failure, Memory, ProbeState, Stop};
 use crate::pod::{is_host_network, runs};
@@ -265,11 +265,11 @@ impl Worker {
             return Next::Again;
         }
         let plan = plan::plan(&view);
-        let around = Surroundings {
+        let addresses = PodAddresses {
             host_ips: self.context.network.node_addresses(),
             pod_ips: self.context.network.addresses(&self.uid).unwrap_or_default(),
         };
-        let said = status::status(&view, &plan, &around);
+        let said = status::status(&view, &plan, &addresses);
         let was_finished = plan::is_finished(&view);
         let said = self.with_device_health(&pod, said);
         let said = self.end_after_devices(said).await;

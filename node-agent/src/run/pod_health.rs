@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use apimachinery::collect::CollectMap as _;
 use k8s_openapi::api::core::v1::PodStatus;
-use node_agent_network::pod_health::{Corrections, PodId};
+use node_agent_network::pod_health::{PodId, ReadinessOverrides};
 use node_agent_runtime::runtime::SandboxState;
 use tokio::time::Instant;
 
@@ -26,8 +26,8 @@ pub(super) async fn run(context: Arc<Context>) {
         if !is_unsettled && started.elapsed() >= LOST_FOR {
             lost.clear();
         }
-        let corrections = corrections(&context.table.all(), is_unsettled, &mut lost);
-        context.network.set_pod_health(&context.config.node_name, corrections);
+        let overrides = overrides(&context.table.all(), is_unsettled, &mut lost);
+        context.network.set_pod_health(&context.config.node_name, overrides);
         tokio::select! {
             () = context.table.changed() => {}
             () = context.contact.lost(), if !is_unsettled => {}
@@ -47,19 +47,19 @@ async fn lost_pods(context: &Context) -> BTreeSet<PodId> {
 
 /// With a master, only a failure is worth hurrying. Without one, the endpoints may differ from the pods' objects too: a
 /// node that shuts down reports its pods as not ready, and does not see the result. A pod stays in `lost` until it is ready.
-fn corrections(pods: &[Entry], is_unsettled: bool, lost: &mut BTreeSet<PodId>) -> Corrections {
+fn overrides(pods: &[Entry], is_unsettled: bool, lost: &mut BTreeSet<PodId>) -> ReadinessOverrides {
     for entry in pods {
         if !lost.is_empty() && is_ready(&entry.status) {
             lost.remove(&PodId::of(crate::pod::uid(&entry.pod)));
         }
     }
-    let correction = |entry: &Entry| {
+    let override_of = |entry: &Entry| {
         let reported = entry.pod.status.as_ref().filter(|status| !crate::pod::status::is_final(status))?;
         let is_needed = is_unsettled || (is_ready(reported) && !is_ready(&entry.status));
         is_needed.then(|| (PodId::of(crate::pod::uid(&entry.pod)), is_ready(&entry.status)))
     };
     let kept = pods.iter().filter(|entry| entry.pod.metadata.deletion_timestamp.is_none());
-    kept.filter_map(correction).chain(lost.iter().map(|pod| (*pod, false))).collect_map()
+    kept.filter_map(override_of).chain(lost.iter().map(|pod| (*pod, false))).collect_map()
 }
 
 fn is_ready(status: &PodStatus) -> bool {
@@ -83,9 +83,9 @@ mod tests {
         };
         let pods = [("well", "True", "True"), ("crashed", "True", "False"), ("back", "False", "True")].map(entry);
         let (crashed, back) = ((PodId::of("crashed"), false), (PodId::of("back"), true));
-        assert_eq!(corrections(&pods, false, &mut [].into()), [crashed].into());
-        assert_eq!(corrections(&pods, true, &mut [].into()), [crashed, back, (PodId::of("well"), true)].into());
+        assert_eq!(overrides(&pods, false, &mut [].into()), [crashed].into());
+        assert_eq!(overrides(&pods, true, &mut [].into()), [crashed, back, (PodId::of("well"), true)].into());
         let mut lost = ["back", "without a worker"].map(PodId::of).into();
-        assert_eq!(corrections(&pods, false, &mut lost), [crashed, (PodId::of("without a worker"), false)].into());
+        assert_eq!(overrides(&pods, false, &mut lost), [crashed, (PodId::of("without a worker"), false)].into());
     }
 }

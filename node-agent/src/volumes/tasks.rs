@@ -27,7 +27,7 @@ use node_agent_runtime::runtime::Runtime;
 use tokio::runtime::Handle;
 
 use self::attempt::Attempt;
-use self::repository::Surroundings;
+use self::repository::ResticContext;
 pub(super) use self::shared::engines;
 use super::plugins::local::pool::{Pool, Volume};
 use super::plugins::unmet;
@@ -72,9 +72,9 @@ impl Work {
         self.attempt.check()
     }
 
-    fn surroundings<'a>(&'a self, directory: &'a WorkDirectory) -> Surroundings<'a> {
+    fn restic_context<'a>(&'a self, directory: &'a WorkDirectory) -> ResticContext<'a> {
         let config = &self.node.config;
-        Surroundings {
+        ResticContext {
             attempt: &self.attempt,
             client: &config.client,
             state_dir: &config.dir,

@@ -10,7 +10,7 @@ mod message;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct PodId([u8; 8]);
-pub(crate) type Corrections = std::collections::BTreeMap<PodId, bool>;
+pub(crate) type ReadinessOverrides = std::collections::BTreeMap<PodId, bool>;
 
 use std::net::IpAddr;
 
@@ -25,7 +25,7 @@ const MAC: Mac = [2, 0, 0, 0, 0, 1];
 pub(crate) const MESSAGES: Parser = Parser {
     check: message_comes_back,
     seeds: || {
-        let pods = Corrections::from([(PodId([1; 8]), true), (PodId([2; 8]), false)]);
+        let pods = ReadinessOverrides::from([(PodId([1; 8]), true), (PodId([2; 8]), false)]);
         let hint = Message::Hint([10, 0, 0, 1].into());
         let all = [hint, Message::Request([3; 24]), Message::Report([3; 24], pods), Message::TunnelTest(true)];
         all.iter().map(Message::write).collect()

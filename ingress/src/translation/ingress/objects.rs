@@ -11,7 +11,7 @@ use crate::translation::{Metadata, Reference};
 
 /// A `networking.k8s.io/v1` Ingress.
 #[derive(Debug, Default, Deserialize)]
-#[serde(from = "super::wishes::Written")]
+#[serde(from = "super::acme::Written")]
 pub struct Ingress {
     /// Its metadata.
     pub metadata: Metadata,

@@ -13,7 +13,7 @@ use anyhow::{Context as _, Result, anyhow};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::{
-    Lasting,
+    PermanentError,
     link::{PIECE_BYTES, Pace, Watchdog},
 };
 use crate::name::{Entry, Name};
@@ -82,7 +82,7 @@ pub(super) fn explain(verb: &str, path: &Path, error: &io::Error) -> anyhow::Err
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => "free space there, or lower --backup-keep",
         _ => return anyhow!("cannot {verb} {}: {error}; check the disk or the mount", path.display()),
     };
-    anyhow!(Lasting(format!("cannot {verb} {}: {error}; {fix}", path.display())))
+    anyhow!(PermanentError(format!("cannot {verb} {}: {error}; {fix}", path.display())))
 }
 
 /// The backups, in no order. It blocks.

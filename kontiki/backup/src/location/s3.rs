@@ -17,7 +17,7 @@ use object_store::{
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use url::Url;
 
-use super::{Access, Bandwidth, Lasting, Pieces, Stat, http_client::Client};
+use super::{Access, Bandwidth, PermanentError, Pieces, Stat, http_client::Client};
 use crate::name::{Entry, Name};
 
 pub(super) const SYNTAX: &str = "s3://BUCKET/PREFIX?endpoint=https://HOST&region=NAME";
@@ -262,13 +262,13 @@ fn element<'a>(error: &'a str, name: &str) -> Option<&'a str> {
 fn failure(verb: &str, address: &Address, error: &anyhow::Error) -> anyhow::Error {
     let (text, whole) = (format!("cannot {verb} {address}: {}", explain(error, address)), format!("{error:#}"));
     let status = whole.split_once("status code: ").and_then(|(_, rest)| rest.get(..3)?.parse::<u16>().ok());
-    let is_lasting = match status {
+    let is_permanent = match status {
         Some(408 | 409 | 429) => false,
         Some(300..=499 | 501 | 507) => element(&whole, "Code").is_none_or(|code| !PASSING_CODES.contains(&code)),
         Some(_) => false,
         None => error.root_cause().to_string().contains("certificate"),
     };
-    if is_lasting { anyhow!(Lasting(text)) } else { anyhow!(text) }
+    if is_permanent { anyhow!(PermanentError(text)) } else { anyhow!(text) }
 }
 
 fn brief(text: &str) -> String {

@@ -17,7 +17,7 @@ use futures_util::{StreamExt as _, stream};
 use rustix::fs::{Mode, OFlags};
 
 use super::{
-    Lasting, Pieces, Stat, directory,
+    PermanentError, Pieces, Stat, directory,
     link::{PIECE_BYTES, Pace},
 };
 
@@ -118,7 +118,7 @@ fn in_directory(root: &Path, path: &str, dir: &File, change: impl FnOnce(&Path) 
     let (alias, real) = (path_of(dir), root.join(path));
     change(&alias).map_err(|error| {
         let text = format!("{error:#}").replace(&*alias.to_string_lossy(), &real.to_string_lossy());
-        if error.is::<Lasting>() { anyhow!(Lasting(text)) } else { anyhow!(text) }
+        if error.is::<PermanentError>() { anyhow!(PermanentError(text)) } else { anyhow!(text) }
     })
 }
 

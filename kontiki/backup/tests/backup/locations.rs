@@ -19,7 +19,7 @@ use jiff::Timestamp;
 use tokio::net::TcpListener;
 
 use kontiki_backup::{
-    location::{Access, Lasting, Location, Storage, directory},
+    location::{Access, Location, PermanentError, Storage, directory},
     name::{Entry, Name},
 };
 
@@ -148,7 +148,7 @@ async fn a_failure_has_the_servers_message_and_says_whether_waiting_may_help() {
         let error = storage.read("file", 0..9).await.unwrap_err();
         let text = error.to_string();
         assert!(text.contains(&format!("{code} (It's ")) && !text.contains('\x1b'), "{text}");
-        assert_eq!(error.is::<Lasting>(), lasts, "{text}");
+        assert_eq!(error.is::<PermanentError>(), lasts, "{text}");
     }
 }
 

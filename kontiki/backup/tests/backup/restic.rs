@@ -5,7 +5,7 @@
 use std::{fs, process::Command};
 
 use kontiki_backup::{
-    location::{Access, Lasting, Location, Storage},
+    location::{Access, Location, PermanentError, Storage},
     restic::{Key, Repository},
 };
 use serde_json::Value;
@@ -61,7 +61,7 @@ async fn restic_uses_a_repository_that_two_masters_have_created_at_once() {
 
     let id = &repository.ids("snapshots").await.unwrap()[0];
     site.storage.write(&repository.path(&format!("snapshots/{id}")), "cut off".into()).await.unwrap();
-    assert!(repository.snapshot(&key, id).await.unwrap_err().is::<Lasting>());
+    assert!(repository.snapshot(&key, id).await.unwrap_err().is::<PermanentError>());
     site.storage.remove(&repository.path("config")).await.unwrap();
     assert!(repository.header().await.err().unwrap().to_string().contains("has lost its config"));
 }

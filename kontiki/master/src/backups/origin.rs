@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use kontiki_access::backup_record::{MASTERS, Record};
 use kontiki_api::revocation::{self, Certificate};
 use kontiki_backup::{
-    location::{Lasting, Location},
+    location::{Location, PermanentError},
     name::Entry,
 };
 use kontiki_pki::{identity::Settings, records};
@@ -91,7 +91,7 @@ impl Origin {
             || entries.iter().any(|entry| self.clusters.contains(&id_text(entry.name.cluster_id)));
         ensure!(
             !is_theirs,
-            Lasting::new(format!(
+            PermanentError::new(format!(
                 "this cluster is a restored copy, so it only reads {location}; if the original is gone for good, run \
                  `kontiki backup take-over`, or else give the copy a --backup-to of its own"
             ))

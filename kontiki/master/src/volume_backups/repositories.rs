@@ -12,7 +12,7 @@ use kontiki_api::{
 };
 use kontiki_backup::{
     key::RecoveryKey,
-    location::{Lasting, Storage, VOLUMES},
+    location::{PermanentError, Storage, VOLUMES},
     restic::{self, Header, Key},
 };
 use kontiki_pki::records;
@@ -80,7 +80,7 @@ impl Repositories {
         }
         let full =
             format!("a cluster keeps at most {ADDED_KEYS_MAX} added keys: run `kontiki backup remove-keys` first");
-        ensure!(known.len() <= ADDED_KEYS_MAX, Lasting::new(full));
+        ensure!(known.len() <= ADDED_KEYS_MAX, PermanentError::new(full));
         Ok(self.store.txn(records::txn(Vec::new(), changes), Proposal::default()).await.map(drop)?)
     }
 
@@ -107,7 +107,7 @@ impl Repositories {
             }
         };
         key.map(Some).ok_or_else(|| {
-            anyhow!(Lasting::new(format!(
+            anyhow!(PermanentError::new(format!(
                 "the backups of {name} were made by another cluster: give its recovery key to `kontiki backup add-key FILE`"
             )))
         })
@@ -166,7 +166,7 @@ impl Repositories {
         let mut snapshots = stream::iter(repository.ids("snapshots").await?).map(read).buffered(READS_AT_ONCE);
         while let Some(snapshot) = snapshots.next().await {
             match snapshot {
-                Err(error) if error.is::<Lasting>() => listed.error = Some(format!("{error:#}")),
+                Err(error) if error.is::<PermanentError>() => listed.error = Some(format!("{error:#}")),
                 snapshot => listed.backups.extend(snapshot?.filter(Snapshot::is_good)),
             }
         }
@@ -179,7 +179,7 @@ impl Repositories {
             return Ok(cached);
         }
         let Some(json) = repository.snapshot(key, &id).await? else { return Ok(None) };
-        let unknown = |error| Lasting::new(format!("the snapshot {id} is not understood: {error}"));
+        let unknown = |error| PermanentError::new(format!("the snapshot {id} is not understood: {error}"));
         let mut snapshot: Snapshot = serde_json::from_slice(&json).map_err(unknown)?;
         snapshot.id.clone_from(&id);
         remember(&self.snapshots, id, snapshot.clone());

@@ -14,7 +14,7 @@ use axum::{
 };
 use futures_util::{FutureExt, StreamExt as _};
 use kontiki_backup::{
-    location::{Lasting, Storage},
+    location::{PermanentError, Storage},
     restic::id_of,
 };
 use parking_lot::Mutex;
@@ -108,10 +108,16 @@ impl Transfers {
             match id {
                 Some(id) => {
                     let found = tokio::task::spawn_blocking(move || id_of(&copy)).await?;
-                    ensure!(found == id, Lasting::new("the upload is damaged: check the node's memory and disk"));
+                    ensure!(
+                        found == id,
+                        PermanentError::new("the upload is damaged: check the node's memory and disk")
+                    );
                 }
                 None => {
-                    ensure!(storage.read(&path, 0..0).await?.is_none(), Lasting::new("the repository exists already"))
+                    ensure!(
+                        storage.read(&path, 0..0).await?.is_none(),
+                        PermanentError::new("the repository exists already")
+                    )
                 }
             }
             storage.write(&path, content).await
@@ -162,7 +168,7 @@ async fn whole(body: Body) -> Result<Bytes> {
     while let Some(piece) = timeout(STALL_TIMEOUT, pieces.next()).await.ok().context("the upload has stalled")? {
         let piece = piece?;
         let fits = content.len() + piece.len() <= FILE_BYTES_MAX;
-        ensure!(fits, Lasting::new("a file of a repository may have at most 64 MiB"));
+        ensure!(fits, PermanentError::new("a file of a repository may have at most 64 MiB"));
         content.extend_from_slice(&piece);
     }
     Ok(content.into())

@@ -11,7 +11,7 @@ use hickory_proto::rr::{Name, RData, Record, RecordType};
 
 use super::cache::{Cache, Failure, Key, Response};
 use super::upstream::{DATAGRAM_MAX, Transport, Upstream};
-use super::zone::{Found, TTL, Zone};
+use super::zone::{Answer, TTL, Zone};
 use crate::services::DNS_PORT;
 
 /// Aliases and rewrites that lead to each other.
@@ -25,7 +25,7 @@ pub(super) struct Resolver {
 }
 
 /// What is sent back.
-pub(super) enum Answer {
+pub(super) enum Reply {
     /// Made here.
     Own(Box<Message>),
     /// As another server said it.
@@ -34,7 +34,7 @@ pub(super) enum Answer {
 
 /// How far one gets without waiting.
 pub(super) enum Begun {
-    Answer(Answer),
+    Reply(Reply),
     Ask(Box<Lookup>, Box<Key>),
     /// It was no question.
     Nothing,
@@ -51,7 +51,7 @@ pub(super) struct Lookup {
     is_told_of_dnssec: bool,
 }
 
-impl Answer {
+impl Reply {
     pub(super) fn code(&self) -> ResponseCode {
         match self {
             Self::Own(message) => message.metadata.response_code,
@@ -70,7 +70,7 @@ impl Resolver {
             // Its number is enough to refuse it, unless it is an answer itself.
             let Some([high, low, 0..=0x7f]) = question.first_chunk() else { return Begun::Nothing };
             let refusal = Message::error_msg(u16::from_be_bytes([*high, *low]), OpCode::Query, ResponseCode::FormErr);
-            return Begun::Answer(Answer::Own(refusal.into()));
+            return Begun::Reply(Reply::Own(refusal.into()));
         };
         if question.metadata.message_type != MessageType::Query {
             return Begun::Nothing;
@@ -102,15 +102,15 @@ impl Resolver {
                     lookup.found(own.records)
                 }
                 None if route.is_in_cluster => self.find_in_cluster(&lookup),
-                None => Found::Elsewhere,
+                None => Answer::Elsewhere,
             };
             match found {
-                Found::Records { answers, further } => {
+                Answer::Records { answers, further } => {
                     lookup.add_answers(answers);
                     lookup.answer.add_additionals(further);
                     return end(lookup.answer, ResponseCode::NoError);
                 }
-                Found::Alias(target) => {
+                Answer::Alias(target) => {
                     let owner = std::mem::replace(&mut lookup.owner, target.clone());
                     lookup.name = target.clone();
                     lookup.answer.add_answer(Record::from_rdata(owner, alias_ttl, RData::CNAME(CNAME(target))));
@@ -118,10 +118,10 @@ impl Resolver {
                         return end(lookup.answer, ResponseCode::NoError);
                     }
                 }
-                Found::Nothing => return self.deny(lookup.answer, ResponseCode::NoError),
-                Found::NoName => return self.deny(lookup.answer, ResponseCode::NXDomain),
-                Found::Unknown => break,
-                Found::Elsewhere => {
+                Answer::NoData => return self.deny(lookup.answer, ResponseCode::NoError),
+                Answer::NxDomain => return self.deny(lookup.answer, ResponseCode::NXDomain),
+                Answer::Unknown => break,
+                Answer::Elsewhere => {
                     let Route { forward: Some(forward), rewritten, cache_seconds, .. } = route else { break };
                     match (self.leads_back(&forward), rewritten) {
                         (true, Some(_)) => {}
@@ -135,9 +135,9 @@ impl Resolver {
     }
 
     /// No node can take the name of a Service.
-    fn find_in_cluster(&self, lookup: &Lookup) -> Found {
+    fn find_in_cluster(&self, lookup: &Lookup) -> Answer {
         match self.zone.find(&lookup.name, lookup.kind) {
-            Found::Elsewhere => {
+            Answer::Elsewhere => {
                 let found = self.zone.custom().find_node(&text(&lookup.name), lookup.kind.into());
                 match found {
                     Some(all) => lookup.found(all.into_iter().map(|data| (TTL, data)).collect()),
@@ -173,7 +173,7 @@ impl Resolver {
         };
         let now = Instant::now();
         match self.cache.get(&key, now) {
-            Some(response) => Begun::Answer(lookup.finish(response.message(now))),
+            Some(response) => Begun::Reply(lookup.finish(response.message(now))),
             None => Begun::Ask(lookup.into(), key.into()),
         }
     }
@@ -185,14 +185,14 @@ impl Resolver {
         key: Box<Key>,
         question: &[u8],
         transport: Transport,
-    ) -> Answer {
+    ) -> Reply {
         let own = self.zone.servers();
         match self.cache.fill(&key, self.fetch(&key, transport, &own)).await {
             Ok(response) => lookup.finish(response.message(Instant::now())),
             // The client may get along with the server. Nobody else sees what it is told.
             Err(Failure::Misunderstanding) if lookup.is_as_asked() => {
                 let passed = self.upstream.ask(question, transport, &key.forward, &own).await;
-                passed.map_or_else(|_| lookup.finish(None), Answer::Passed)
+                passed.map_or_else(|_| lookup.finish(None), Reply::Passed)
             }
             Err(_) => lookup.finish(None),
         }
@@ -226,17 +226,17 @@ impl Lookup {
     }
 
     /// Records from the configuration. Without any, the name still exists.
-    fn found(&self, records: Vec<(u32, Data)>) -> Found {
+    fn found(&self, records: Vec<(u32, Data)>) -> Answer {
         let mut answers = Vec::new();
         for (ttl, data) in records {
             let data = match data {
                 Data::Address(address) => Ok(address.into()),
                 Data::Pointer(name) => Name::from_ascii(name).map(|name| RData::PTR(PTR(name))),
-                Data::Alias(name) => return Name::from_ascii(name).map_or(Found::Unknown, Found::Alias),
+                Data::Alias(name) => return Name::from_ascii(name).map_or(Answer::Unknown, Answer::Alias),
             };
             answers.extend(data.ok().map(|data| Record::from_rdata(self.name.clone(), ttl, data)));
         }
-        Found::Records { answers, further: Vec::new() }
+        Answer::Records { answers, further: Vec::new() }
     }
 
     fn add_answers(&mut self, mut records: Vec<Record>) {
@@ -250,10 +250,10 @@ impl Lookup {
     }
 
     /// With another server's response, or with a failure.
-    fn finish(mut self, response: Option<Message>) -> Answer {
+    fn finish(mut self, response: Option<Message>) -> Reply {
         let Some(response) = response else {
             self.answer.metadata.response_code = ResponseCode::ServFail;
-            return Answer::Own(self.answer);
+            return Reply::Own(self.answer);
         };
         let (is_as_asked, theirs) = (self.is_as_asked(), response.metadata);
         let own = &mut self.answer.metadata;
@@ -262,7 +262,7 @@ impl Lookup {
         own.authentic_data = theirs.authentic_data && is_as_asked && self.is_told_of_dnssec;
         self.add_answers(response.answers);
         self.answer.add_authorities(response.authorities).add_additionals(response.additionals);
-        Answer::Own(self.answer)
+        Reply::Own(self.answer)
     }
 }
 
@@ -308,5 +308,5 @@ pub(super) fn reply(question: &Message) -> Box<Message> {
 
 fn end(mut answer: Box<Message>, code: ResponseCode) -> Begun {
     answer.metadata.response_code = code;
-    Begun::Answer(Answer::Own(answer))
+    Begun::Reply(Reply::Own(answer))
 }

@@ -189,7 +189,7 @@ async fn no_resolver_is_a_failure_and_not_a_no() {
     let resolver = Resolver::new(zone(), Upstream::new("/dev/null".into(), 1));
     let question = question("example.com.");
     let Begun::Ask(lookup, key) = resolver.begin(&question) else { panic!("others have to be asked") };
-    let Answer::Own(answer) = resolver.go_on(lookup, key, &question, Transport::Udp).await else {
+    let Reply::Own(answer) = resolver.go_on(lookup, key, &question, Transport::Udp).await else {
         panic!("nobody said it")
     };
     assert_eq!(answer.metadata.response_code, ResponseCode::ServFail);

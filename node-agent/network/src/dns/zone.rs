@@ -123,15 +123,15 @@ struct Host<'a> {
 
 /// What the zone says to a question.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Found {
+pub(crate) enum Answer {
     /// Records that answer, and such that spare the next question.
     Records { answers: Vec<Record>, further: Vec<Record> },
     /// The name stands for this one, which has to be asked for.
     Alias(Name),
     /// There is such a name, without records of this type.
-    Nothing,
+    NoData,
     /// There is no such name.
-    NoName,
+    NxDomain,
     /// Nobody can tell yet.
     Unknown,
     /// Others have to say.
@@ -240,77 +240,78 @@ impl Zone {
     }
 
     /// What there is to say of a name.
-    pub(crate) fn find(&self, name: &Name, kind: RecordType) -> Found {
+    pub(crate) fn find(&self, name: &Name, kind: RecordType) -> Answer {
         let lower = name.to_lowercase();
         if self.domain.is_root() || !self.domain.zone_of(&lower) {
             return self.find_pointer(name, kind);
         }
         let depth = usize::from(lower.num_labels() - self.domain.num_labels());
         let labels: Result<Vec<&str>, _> = lower.iter().take(depth).map(std::str::from_utf8).collect();
-        let Ok(labels) = labels else { return Found::NoName };
+        let Ok(labels) = labels else { return Answer::NxDomain };
         let known = self.known.read();
         if !known.is_whole {
-            return Found::Unknown;
+            return Answer::Unknown;
         }
         let record = |data| Record::from_rdata(name.clone(), TTL, data);
         match labels.as_slice() {
-            [] if kind == RecordType::SOA => self.authority().map_or(Found::Nothing, one),
+            [] if kind == RecordType::SOA => self.authority().map_or(Answer::NoData, one),
             [] if kind == RecordType::NS => {
-                self.name(&SERVER).map_or(Found::Nothing, |it| one(record(RData::NS(NS(it)))))
+                self.name(&SERVER).map_or(Answer::NoData, |it| one(record(RData::NS(NS(it)))))
             }
-            [] | ["svc" | "pod" | "dns"] => Found::Nothing,
+            [] | ["svc" | "pod" | "dns"] => Answer::NoData,
             labels if labels == SERVER => addresses(name, kind, &known.servers()),
             ["dns-version"] => match TXT::try_new([VERSION.as_bytes()].into_iter()) {
                 Ok(text) if kind == RecordType::TXT => one(record(RData::TXT(text))),
-                _ => Found::Nothing,
+                _ => Answer::NoData,
             },
             [namespace, "svc" | "pod"] => match known.services.keys().any(|(own, _)| own == namespace) {
-                true => Found::Nothing,
-                false => Found::NoName,
+                true => Answer::NoData,
+                false => Answer::NxDomain,
             },
             [address, _, "pod"] => {
                 match address.replace('-', ".").parse::<IpAddr>().or_else(|_| address.replace('-', ":").parse()) {
                     Ok(address) => addresses(name, kind, &[address].into()),
-                    Err(_) => Found::NoName,
+                    Err(_) => Answer::NxDomain,
                 }
             }
             [before @ .., service, namespace, "svc"] => {
                 let key = ((*namespace).to_owned(), (*service).to_owned());
                 match known.services.get(&key) {
                     Some(entry) => self.find_below(name, kind, before, &key, entry),
-                    None => Found::NoName,
+                    None => Answer::NxDomain,
                 }
             }
-            _ => Found::NoName,
+            _ => Answer::NxDomain,
         }
     }
 
     /// The name of a Service itself, of one of its pods, or of a port.
-    fn find_below(&self, name: &Name, kind: RecordType, before: &[&str], key: &Key, entry: &Entry) -> Found {
-        let at = |found: BTreeSet<IpAddr>| if found.is_empty() { Found::NoName } else { addresses(name, kind, &found) };
+    fn find_below(&self, name: &Name, kind: RecordType, before: &[&str], key: &Key, entry: &Entry) -> Answer {
+        let at =
+            |found: BTreeSet<IpAddr>| if found.is_empty() { Answer::NxDomain } else { addresses(name, kind, &found) };
         let found = match (before, &entry.at) {
             ([], At::Address { addresses, .. }) => self::addresses(name, kind, addresses),
-            ([], At::Alias(target)) => return Found::Alias(target.0.clone()),
+            ([], At::Alias(target)) => return Answer::Alias(target.0.clone()),
             ([], At::Pods) => at(entry.pods.iter().map(|pod| pod.address).collect()),
-            ([protocol], _) if protocol.starts_with('_') => return Found::Nothing,
+            ([protocol], _) if protocol.starts_with('_') => return Answer::NoData,
             ([label], _) => at(entry.pods.iter().filter(|pod| pod.label == *label).map(|pod| pod.address).collect()),
             ([port, protocol], _) => {
                 let (Some(port), Some(protocol)) = (port.strip_prefix('_'), protocol.strip_prefix('_')) else {
-                    return Found::NoName;
+                    return Answer::NxDomain;
                 };
                 let is_asked = |own: &Port| !port.is_empty() && own.name == port && own.protocol == protocol;
                 let hosts = self.hosts(key, entry, None, is_asked);
                 return match kind {
-                    _ if hosts.is_empty() => Found::NoName,
+                    _ if hosts.is_empty() => Answer::NxDomain,
                     RecordType::SRV | RecordType::ANY => locations(name, &hosts),
                     _ => addresses(name, kind, &hosts.iter().map(|host| host.address).collect()),
                 };
             }
-            _ => Found::NoName,
+            _ => Answer::NxDomain,
         };
         // Beyond the specification, as in CoreDNS: clustered databases find their peers this way.
         match found {
-            Found::Nothing if kind == RecordType::SRV => {
+            Answer::NoData if kind == RecordType::SRV => {
                 locations(name, &self.hosts(key, entry, before.first().copied(), |_| true))
             }
             found => found,
@@ -341,15 +342,15 @@ impl Zone {
         hosts
     }
 
-    fn find_pointer(&self, name: &Name, kind: RecordType) -> Found {
+    fn find_pointer(&self, name: &Name, kind: RecordType) -> Answer {
         let known = self.known.read();
         let names = reversed_address(name).and_then(|address| known.pointers.get(&address));
         pointers(name, kind, names.into_iter().flatten().cloned())
     }
 
     /// As CoreDNS does, names an endpoint below each of its Services. This is for an address that has no better name.
-    pub(super) fn find_endpoint_pointer(&self, name: &Name, kind: RecordType) -> Found {
-        let Some(address) = reversed_address(name) else { return Found::Elsewhere };
+    pub(super) fn find_endpoint_pointer(&self, name: &Name, kind: RecordType) -> Answer {
+        let Some(address) = reversed_address(name) else { return Answer::Elsewhere };
         let known = self.known.read();
         let memberships = known.endpoints.range((address, Arc::default())..).take_while(|(own, _)| *own == address);
         let names = memberships.filter_map(|(_, key)| {
@@ -457,40 +458,40 @@ fn reversed_address(name: &Name) -> Option<IpAddr> {
     (range.prefix_len() == range.max_prefix_len()).then(|| range.addr())
 }
 
-fn pointers(name: &Name, kind: RecordType, targets: impl Iterator<Item = Name>) -> Found {
+fn pointers(name: &Name, kind: RecordType, targets: impl Iterator<Item = Name>) -> Answer {
     let record = |target| Record::from_rdata(name.clone(), TTL, RData::PTR(PTR(target)));
     let answers = Vec::from_iter(targets.take(RECORDS_MAX).map(record));
     match kind {
-        _ if answers.is_empty() => Found::Elsewhere,
-        RecordType::PTR | RecordType::ANY => Found::Records { answers, further: Vec::new() },
-        _ => Found::Nothing,
+        _ if answers.is_empty() => Answer::Elsewhere,
+        RecordType::PTR | RecordType::ANY => Answer::Records { answers, further: Vec::new() },
+        _ => Answer::NoData,
     }
 }
 
-fn one(answer: Record) -> Found {
-    Found::Records { answers: vec![answer], further: Vec::new() }
+fn one(answer: Record) -> Answer {
+    Answer::Records { answers: vec![answer], further: Vec::new() }
 }
 
 /// The SRV records of `hosts`, with their addresses. A host with several addresses or protocols is named once for a port.
-fn locations(name: &Name, hosts: &[Host<'_>]) -> Found {
+fn locations(name: &Name, hosts: &[Host<'_>]) -> Answer {
     let (mut targets, mut addresses) = (BTreeSet::new(), BTreeSet::new());
     let named = Vec::from_iter(hosts.iter().filter(|host| targets.insert((&host.name, host.port.number))));
-    let Some(share) = 100_usize.checked_div(named.len()) else { return Found::Nothing };
+    let Some(share) = 100_usize.checked_div(named.len()) else { return Answer::NoData };
     let weight = u16::try_from(share).unwrap_or(1).max(1);
     let answer = |host: &Host<'_>| {
         Record::from_rdata(name.clone(), TTL, RData::SRV(SRV::new(0, weight, host.port.number, host.name.clone())))
     };
     let distinct = hosts.iter().filter(|host| addresses.insert((&host.name, host.address)));
     let further = distinct.map(|host| address_record(&host.name, host.address)).collect();
-    Found::Records { answers: named.into_iter().map(answer).collect(), further }
+    Answer::Records { answers: named.into_iter().map(answer).collect(), further }
 }
 
 /// The addresses of the family that is asked for.
-fn addresses(name: &Name, kind: RecordType, addresses: &BTreeSet<IpAddr>) -> Found {
+fn addresses(name: &Name, kind: RecordType, addresses: &BTreeSet<IpAddr>) -> Answer {
     let records = addresses.iter().map(|address| address_record(name, *address));
     let answers: Vec<Record> =
         records.filter(|record| kind == RecordType::ANY || kind == record.record_type()).take(RECORDS_MAX).collect();
-    if answers.is_empty() { Found::Nothing } else { Found::Records { answers, further: Vec::new() } }
+    if answers.is_empty() { Answer::NoData } else { Answer::Records { answers, further: Vec::new() } }
 }
 
 fn address_record(name: &Name, address: IpAddr) -> Record {

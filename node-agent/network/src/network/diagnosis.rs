@@ -117,7 +117,7 @@ impl PodNetwork {
                 Some(Outcome::Lost) => Some(lost(peer, commands)),
                 None => peer.refused.clone(),
             };
-            let (via, warning) = peer.way.clone().map(|way| (way.via, way.warning)).unwrap_or_default();
+            let (via, warning) = peer.wireguard_path.clone().map(|path| (path.via, path.warning)).unwrap_or_default();
             let (node, check) = (peer.node.clone(), problem.into());
             PeerCheck { node, address: peer.address, path: peer.path, via, warning, check }
         };
@@ -135,8 +135,8 @@ impl PodNetwork {
 /// What to do about a peer that does not respond.
 fn lost(peer: &Peer, commands: impl Fn(Traffic) -> Option<String>) -> String {
     let silent = "no response; if that node is up and reports no fault of its own,";
-    let (advice, traffic) = match (&peer.way, peer.path) {
-        (Some(way), _) => (way.advice.clone(), Traffic::Wireguard(way.own_port)),
+    let (advice, traffic) = match (&peer.wireguard_path, peer.path) {
+        (Some(path), _) => (path.advice.clone(), Traffic::Wireguard(path.own_port)),
         (None, Path::Vxlan) => {
             (format!("{silent} allow UDP port {} between the nodes in both directions", vxlan::PORT), Traffic::Tunnel)
         }

@@ -246,7 +246,7 @@ mod tests {
             cidr: format!("10.244.{number}.0/24").parse().unwrap(),
             path: Path::Vxlan,
             refused: None,
-            way: None,
+            wireguard_path: None,
         };
         (0..count).map(peer).collect()
     }

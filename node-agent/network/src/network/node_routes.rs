@@ -23,7 +23,7 @@ use crate::network::PodNetwork;
 use crate::network::cidr::Cidr;
 use crate::network::places::{self, Place, Places};
 use crate::network::reconcile::{PeerCidrs, Topology};
-use crate::network::upkeep::Upkeep;
+use crate::network::resync::Resync;
 use crate::network::wireguard::{self, Annotations, Mesh, News, Overlay};
 
 /// Routes and firewall rules that someone removed are set again after this time.
@@ -127,9 +127,9 @@ async fn follow(inputs: Inputs, changes: mpsc::Receiver<Change<Node>>, shutdown:
             return;
         }
     };
-    let upkeep = Upkeep::new(inputs.network.clone());
+    let resync = Resync::new(inputs.network.clone());
     let follower =
-        Follower { inputs, changes, mesh, upkeep, annotations, places: Places::new(), overlay: Overlay::default() };
+        Follower { inputs, changes, mesh, resync, annotations, places: Places::new(), overlay: Overlay::default() };
     tokio::select! {
         () = follower.run(shutdown) => {}
         () = publishing => {}
@@ -153,7 +153,7 @@ struct Follower {
     inputs: Inputs,
     changes: mpsc::Receiver<Change<Node>>,
     mesh: Mesh,
-    upkeep: Upkeep,
+    resync: Resync,
     annotations: watch::Sender<Option<Annotations>>,
     places: Places,
     /// As of the last pass.
@@ -248,12 +248,12 @@ impl Follower {
         let is_rerouted = std::mem::replace(&mut self.overlay, overlay) != self.overlay;
         let result = match if is_rerouted { Cause::Doubt } else { cause } {
             Cause::Mesh => None,
-            Cause::Check if self.upkeep.check().await => Some(Ok(true)),
+            Cause::Check if self.resync.check().await => Some(Ok(true)),
             cause => match topology(&self.inputs, &places, self.overlay.clone()) {
                 None => Some(Err("the node has no pod CIDR yet".to_owned())),
-                Some(topology) if cause == Cause::Nodes && self.upkeep.extend(&topology).await => None,
+                Some(topology) if cause == Cause::Nodes && self.resync.extend(&topology).await => None,
                 // One node that cannot be reached does not make this one useless: the monitor reports it.
-                Some(topology) => Some(self.upkeep.reconcile(topology).await.map_err(|error| error.to_string())),
+                Some(topology) => Some(self.resync.reconcile(topology).await.map_err(|error| error.to_string())),
             },
         };
         if let Some(Annotations { report, .. }) = &mut annotations {

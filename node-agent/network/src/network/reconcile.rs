@@ -1,7 +1,7 @@
 //! Brings the host's rules, routes, tunnel and kernel parameters to what the Nodes call for.
 //!
 //! Each pass compares with the kernel and changes only what differs, so it also restores what another program removed.
-//! `upkeep` decides when one is needed.
+//! `resync` decides when one is needed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -14,7 +14,7 @@ use super::firewall::Ranges;
 use super::netfilter::conntrack::Flow;
 use super::netfilter::{Family, Socket};
 use super::routes::{self, Hop, Hops, Table};
-use super::wireguard::{Overlay, Way};
+use super::wireguard::{Overlay, PeerPath};
 use super::{NetworkError, PodNetwork, ipv4, netns, sysctl, veth, vxlan};
 use crate::network::PodRouting;
 
@@ -89,7 +89,7 @@ pub(super) struct Peer {
     /// Why there is no route.
     pub(super) refused: Option<String>,
     /// For a node that is to be reached through WireGuard.
-    pub(super) way: Option<Way>,
+    pub(super) wireguard_path: Option<PeerPath>,
 }
 
 impl Peer {
@@ -99,7 +99,7 @@ impl Peer {
             Path::Direct => return self.refused.is_none().then_some(Hop::Direct(self.address)),
             Path::Vxlan => (*vxlan?, ends.get(self.node.as_str())?.0),
             // The device has no neighbours, so any gateway will do.
-            Path::Wireguard | Path::Relayed => (self.way.as_ref()?.device?, Ipv4Addr::UNSPECIFIED),
+            Path::Wireguard | Path::Relayed => (self.wireguard_path.as_ref()?.device?, Ipv4Addr::UNSPECIFIED),
         };
         let first = self.cidr.network();
         Some(Hop::Tunnel(device, if first.is_ipv4() { first } else { vxlan::link_local(end) }))
@@ -237,10 +237,10 @@ impl PodNetwork {
             ends.extend(ipv4(cidr.network()).zip(ipv4(*address)).map(|end| (node.as_str(), end)));
         }
         let peer = |(cidr, (node, address)): (&Cidr, &(String, IpAddr))| {
-            let way = topology.overlay.ways.get(node).cloned();
-            if let Some(used) = way.as_ref().filter(|way| way.device.is_some() || !way.allows_clear) {
+            let wireguard_path = topology.overlay.peer_paths.get(node).cloned();
+            if let Some(used) = wireguard_path.as_ref().filter(|path| path.device.is_some() || !path.allows_clear) {
                 let (path, refused) = (used.path, used.device.is_none().then(|| used.advice.clone()));
-                return Peer { node: node.clone(), address: *address, cidr: *cidr, path, refused, way };
+                return Peer { node: node.clone(), address: *address, cidr: *cidr, path, refused, wireguard_path };
             }
             let is_routable = address.is_ipv4() == cidr.network().is_ipv4();
             let path = match self.routing {
@@ -252,7 +252,7 @@ impl PodNetwork {
             };
             let refused = (path == Path::Direct && !is_routable)
                 .then(|| format!("a direct route to {cidr} needs a node address of its family: see --node-address"));
-            Peer { node: node.clone(), address: *address, cidr: *cidr, path, refused, way }
+            Peer { node: node.clone(), address: *address, cidr: *cidr, path, refused, wireguard_path }
         };
         let mut peers: Vec<Peer> = cidrs.iter().map(peer).collect();
         let tunnelled = peers.iter().filter(|peer| peer.path == Path::Vxlan);

@@ -54,7 +54,7 @@ pub(super) fn forget_tunnels(run_dir: &FilePath) -> io::Result<()> {
 
 impl PodNetwork {
     pub(super) fn mtu_towards(&self, peer: &Peer) -> u32 {
-        peer.way.as_ref().map_or(u32::MAX, |way| way.mtu).min(self.pod_mtu())
+        peer.wireguard_path.as_ref().map_or(u32::MAX, |path| path.mtu).min(self.pod_mtu())
     }
 
     pub(super) fn set_targets(&self, own: &[Cidr], peers: &[Peer]) {
@@ -71,7 +71,9 @@ impl PodNetwork {
                 has_route,
                 is_direct,
                 mtu: self.mtu_towards(peer),
-                tunnel: ipv4(end).zip(ipv4(peer.address)).filter(|_| has_vxlan && has_route && peer.way.is_none()),
+                tunnel: ipv4(end)
+                    .zip(ipv4(peer.address))
+                    .filter(|_| has_vxlan && has_route && peer.wireguard_path.is_none()),
             })
         };
         let targets = Targets { own, peers: peers.iter().filter_map(target).collect() };

@@ -11,10 +11,10 @@ mod keys;
 mod layout;
 mod link;
 mod mesh;
+mod peer_paths;
 mod plan;
 mod publish;
 mod setting;
-mod ways;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -55,7 +55,7 @@ pub struct Options {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Overlay {
     /// By the name of each node that is to be reached through WireGuard.
-    pub(super) ways: BTreeMap<String, Way>,
+    pub(super) peer_paths: BTreeMap<String, PeerPath>,
     /// `None` while the node runs no WireGuard.
     pub(super) filter: Option<Filter>,
     /// The most that new pods get, while it does.
@@ -64,7 +64,7 @@ pub(crate) struct Overlay {
 
 /// How one node is reached.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Way {
+pub(super) struct PeerPath {
     /// The device's index.
     pub(super) device: Option<u32>,
     /// Whether the node gets its clear path while there is no device.
@@ -95,7 +95,7 @@ pub(super) struct Filter {
 impl Overlay {
     /// Whether this node is reached through WireGuard and NAT.
     pub(super) fn crosses_nat(&self, node: &str) -> bool {
-        self.ways.get(node).is_some_and(|way| way.is_remote && way.device.is_some())
+        self.peer_paths.get(node).is_some_and(|path| path.is_remote && path.device.is_some())
     }
 
     /// Whether the node with this pod CIDR gets WireGuard or nothing.

@@ -16,7 +16,7 @@ use super::schedule::Schedule;
 use crate::network::impairment::ImpairedPeer;
 use crate::network::observations::Observations;
 use crate::network::targets::Target;
-use crate::pod_health::Corrections;
+use crate::pod_health::ReadinessOverrides;
 
 /// The unit of all times here.
 pub(super) const TICK: Duration = Duration::from_millis(50);
@@ -55,7 +55,7 @@ pub(super) enum Action {
     /// The node has sent its first report. Any [`Action::Pods`] for it comes first.
     Heard(String),
     /// What is believed of a node's pods.
-    Pods(String, Corrections),
+    Pods(String, ReadinessOverrides),
     /// The node has left the cluster.
     Forget(String),
     /// A node is alive and unreachable, so another program may have removed a route.
@@ -98,7 +98,7 @@ struct State {
     round_trip: Option<(u64, u64)>,
     /// When the last probes that its namespace and its kernel have replied to were sent.
     replied: [u64; 2],
-    pods: Corrections,
+    pods: ReadinessOverrides,
     /// When a report was last requested, and when the one that it has given was.
     requested: u64,
     reported: u64,
@@ -159,7 +159,7 @@ pub(super) struct Detector {
     tokens: Tokens,
     now: u64,
     is_unwatched: bool,
-    own_pods: Corrections,
+    own_pods: ReadinessOverrides,
     peers: BTreeMap<IpAddr, (Target, State)>,
     by_kernel: BTreeMap<IpAddr, IpAddr>,
     schedule: Schedule,
@@ -176,7 +176,7 @@ impl Detector {
             tokens: Tokens::new(secret),
             now: 1,
             is_unwatched: false,
-            own_pods: Corrections::new(),
+            own_pods: ReadinessOverrides::new(),
             peers: BTreeMap::new(),
             by_kernel: BTreeMap::new(),
             schedule: Schedule::new(own),
@@ -234,7 +234,7 @@ impl Detector {
     }
 
     /// Sets what to report of this node's pods.
-    pub(super) fn set_pods(&mut self, pods: Corrections) {
+    pub(super) fn set_pods(&mut self, pods: ReadinessOverrides) {
         let has_changed = std::mem::replace(&mut self.own_pods, pods) != self.own_pods;
         if has_changed && (self.is_unwatched || self.peers.len() < REPORTED_TO_MAX) {
             self.hint(self.own);
@@ -359,7 +359,7 @@ impl Detector {
     }
 
     /// With a master, its word that a pod is not ready stands.
-    fn believe(&mut self, address: IpAddr, mut pods: Corrections) {
+    fn believe(&mut self, address: IpAddr, mut pods: ReadinessOverrides) {
         let Some((target, state)) = self.peers.get_mut(&address) else { return };
         pods.retain(|_, is_ready| !*is_ready || self.is_unwatched);
         if std::mem::replace(&mut state.pods, pods) != state.pods {
@@ -446,7 +446,7 @@ impl Detector {
             }
         }
         if is_expired {
-            self.believe(address, Corrections::new());
+            self.believe(address, ReadinessOverrides::new());
         }
     }
 

@@ -12,7 +12,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use apimachinery::collect::CollectMap as _;
 use ring::hmac;
 
-use crate::pod_health::{Corrections, PodId};
+use crate::pod_health::{PodId, ReadinessOverrides};
 
 const MAGIC: &[u8] = b"KTR1";
 /// A report then fits the smallest MTU of IPv6. Pods that are not ready come first.
@@ -51,7 +51,7 @@ pub(super) enum Message {
     Hint(IpAddr),
     Request(Token),
     /// The readiness of the sender's pods, where the API may have another.
-    Report(Token, Corrections),
+    Report(Token, ReadinessOverrides),
     /// Sent through VXLAN to a node that does not reply. It says whether that node's tests arrive.
     TunnelTest(bool),
 }

@@ -22,13 +22,12 @@ use rustix::{
 };
 use serde_json::{Value, json};
 
-use super::{Placement, clone_beside, clone_inside, exec_words, reins, release, text};
+use super::{Placement, clone_beside, clone_inside, exec_words, release, sync_pipes, text};
 use crate::{
-    child,
+    cancellation, child,
     error::Refusal,
     init::{self, Fault, Join, Place, Profile, Step},
     oci::POD_NAMESPACES,
-    patience,
     plan::{Bounds, Program},
     protocol::{ContainerSetup, HookSetup},
     sys::{self, Cloned},
@@ -138,7 +137,7 @@ impl Hooks {
     fn spawn(&self, hook: &HookSetup, scene: Scene<'_>, stdio: [OwnedFd; 3]) -> Result<(u32, OwnedFd), Refusal> {
         let io = |error: io::Error| Refusal::create(format!("creating a process: {error}"));
         let program = Program::at(&hook.path, &hook.args, &hook.env)?;
-        let (ends, held) = reins(stdio, None).map_err(|error| io(error.into()))?;
+        let (ends, held) = sync_pipes(stdio, None).map_err(|error| io(error.into()))?;
         let with_shim = Placement { cgroup2: None, cgroup_procs: Vec::new(), oom_score_adj: Some(0) };
         let group = |process: &Process<'_>| process.placement.open().map_err(|error| io(error.into()));
         let (cloned, placement, profile) = match scene {
@@ -201,14 +200,14 @@ fn last_words(output: &File) -> String {
 /// Reaps a hook. One that takes too long, or keeps a new agent waiting, is killed, with its process group.
 fn wait(pid: u32, pidfd: &OwnedFd, hook: &HookSetup) -> Result<(), String> {
     let process = i32::try_from(pid).ok().and_then(Pid::from_raw).ok_or("it has no process ID")?;
-    let grace = if hook.stage == "poststop" { patience::CLEANUP } else { patience::WORK };
+    let grace = if hook.stage == "poststop" { cancellation::CLEANUP_GRACE } else { cancellation::WORK_GRACE };
     let began = Instant::now();
     let mut end = [PollFd::new(pidfd, PollFlags::IN)];
     while rustix::event::poll(&mut end, Some(&TICK)) != Ok(1) {
         let problem = if began.elapsed().as_secs() >= u64::from(hook.timeout) {
             format!("killed after {} s", hook.timeout)
-        } else if patience::is_over(grace) {
-            patience::REASON.to_owned()
+        } else if cancellation::is_due(grace) {
+            cancellation::REASON.to_owned()
         } else {
             continue;
         };

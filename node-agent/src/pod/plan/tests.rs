@@ -360,9 +360,9 @@ fn a_rule_restarts_all_containers_from_the_first_init_container() {
     world.sandbox = Some(sandbox([&ended[..], &[exited("b", 0, 137, 6)]].concat()));
     let plan = plan(&world.view());
     assert_eq!(plan.actions, ["i-0", "b-0", "a-0"].map(|id| Action::RemoveContainer { id: id.to_owned() }));
-    let around = crate::pod::status::Surroundings { host_ips: vec![[10, 0, 0, 1].into()], pod_ips: Vec::new() };
+    let addresses = crate::pod::status::PodAddresses { host_ips: vec![[10, 0, 0, 1].into()], pod_ips: Vec::new() };
     world.memory.must_restart.extend(plan.must_restart.clone());
-    world.previous = crate::pod::status::status(&world.view(), &plan, &around);
+    world.previous = crate::pod::status::status(&world.view(), &plan, &addresses);
     assert_eq!(world.previous.phase.as_deref(), Some("Running"));
     world.sandbox = Some(sandbox(Vec::new()));
     assert_eq!(actions(&world), [Action::Start { name: "i".to_owned(), attempt: 1 }]);

@@ -5,13 +5,13 @@ use crate::pod::fixture::{World, at, deleted, exited, lost, pod, running, sandbo
 use crate::pod::plan;
 use crate::pod::worker_state::{Failure, ProbeState};
 
-fn around() -> Surroundings {
-    Surroundings { host_ips: vec!["192.168.0.1".parse().unwrap()], pod_ips: vec!["10.244.0.5".parse().unwrap()] }
+fn addresses() -> PodAddresses {
+    PodAddresses { host_ips: vec!["192.168.0.1".parse().unwrap()], pod_ips: vec!["10.244.0.5".parse().unwrap()] }
 }
 
 fn said(world: &World) -> PodStatus {
     let view = world.view();
-    status(&view, &plan::plan(&view), &around())
+    status(&view, &plan::plan(&view), &addresses())
 }
 
 fn conditions(status: &PodStatus) -> Vec<String> {

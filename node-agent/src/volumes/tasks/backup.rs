@@ -13,7 +13,7 @@ pub(super) fn save(work: &Work, task: &BackupTask) -> Result<Outcome, VolumeErro
         return Err(unmet("the volume has no data on its node: a volume gets it when a pod first uses it"));
     }
     let directory = work.directory(&volume)?;
-    let mut writer = Writer::prepare(work.surroundings(&directory), task, apimachinery::clock::now())?;
+    let mut writer = Writer::prepare(work.restic_context(&directory), task, apimachinery::clock::now())?;
     let (time, captured) = hooks::around(work, &task.handle, || {
         work.attempt.report.set_activity("capturing the volume");
         Ok((apimachinery::clock::now(), capture::for_backup(work, &volume, directory.path(), task)?))

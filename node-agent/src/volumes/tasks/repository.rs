@@ -18,7 +18,7 @@ mod write;
 
 pub(super) use self::parts::Parts;
 pub(super) use self::read::{Fault, choose, restore};
-pub(super) use self::restic::{Restic, Surroundings};
+pub(super) use self::restic::{Restic, ResticContext};
 pub(super) use self::write::{Source, Writer};
 
 /// The one entry of a backup: the volume's root directory, or the image of a block volume.

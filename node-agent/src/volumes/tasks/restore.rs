@@ -43,7 +43,7 @@ pub(super) fn run(work: &Work, task: &RestoreTask, is_rehearsal: bool) -> Result
     let needed = if task.to.form == Form::FileSystem && volume.pool.credit == 0 { 0 } else { task.to.capacity };
     let has_room = Box::new(move |bytes: u64| pool.has_room(bytes.saturating_add(needed)));
     let parts = Parts { directory: kept.clone(), has_room };
-    let restic = Restic::open_to_read(work.surroundings(&directory), &task.repository, parts)?;
+    let restic = Restic::open_to_read(work.restic_context(&directory), &task.repository, parts)?;
     let snapshot = repository::choose(&restic, task, apimachinery::clock::now())?;
     if snapshot.is_block() != (task.to.form == Form::Block) {
         return Err(unmet("the backup is of a volume with another volumeMode: create the claim with that one"));

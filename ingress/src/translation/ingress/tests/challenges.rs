@@ -13,9 +13,9 @@ fn annotated(hosts: &[&str], annotations: Value, tls: Value) -> Value {
 fn the_annotation_alone_names_a_secret_for_the_exact_hosts() {
     let hosts = ["a.test", "*.b.test", ""];
     let alone = annotated(&hosts, json!({ANNOTATION: "true"}), json!([]));
-    let wishes = serde_json::from_value::<Ingress>(alone.clone()).unwrap().wishes();
-    assert_eq!((wishes.len(), wishes[0].secret.as_str()), (1, "cert-acme"));
-    assert_eq!(wishes[0].hosts, ["a.test", "*.b.test"]);
+    let certificates = serde_json::from_value::<Ingress>(alone.clone()).unwrap().requested_certificates();
+    assert_eq!((certificates.len(), certificates[0].secret.as_str()), (1, "cert-acme"));
+    assert_eq!(certificates[0].hosts, ["a.test", "*.b.test"]);
     let served = |object: Value| {
         let (configuration, _) = translated(&[object]);
         let names = configuration.table.listeners[1].certificates.iter();

@@ -35,14 +35,14 @@ fn zone() -> Zone {
 /// The answer in one line, as `dig +short` would show it.
 fn said(zone: &Zone, name: &str, kind: RecordType) -> String {
     match zone.find(&Name::from_ascii(name).unwrap(), kind) {
-        Found::Records { answers, further } => {
+        Answer::Records { answers, further } => {
             let shown = |records: Vec<Record>| {
                 records.iter().map(|record| record.data.to_string()).collect::<Vec<_>>().join(", ")
             };
             let (answers, further) = (shown(answers), shown(further));
             if further.is_empty() { answers } else { format!("{answers} + {further}") }
         }
-        Found::Alias(target) => format!("alias of {target}"),
+        Answer::Alias(target) => format!("alias of {target}"),
         other => format!("{other:?}"),
     }
 }
@@ -54,19 +54,19 @@ fn names_are_answered_as_the_specification_says() {
     for (name, kind, expected) in [
         ("web.shop.svc.cluster.local.", A, "10.96.0.7"),
         ("WEB.shop.SVC.cluster.LOCAL.", A, "10.96.0.7"),
-        ("web.shop.svc.cluster.local.", AAAA, "Nothing"),
-        ("web.other.svc.cluster.local.", A, "NoName"),
+        ("web.shop.svc.cluster.local.", AAAA, "NoData"),
+        ("web.other.svc.cluster.local.", A, "NxDomain"),
         ("web-0.web.shop.svc.cluster.local.", A, "10.244.1.9"),
-        ("web-1.web.shop.svc.cluster.local.", A, "NoName"),
-        ("shop.svc.cluster.local.", A, "Nothing"),
+        ("web-1.web.shop.svc.cluster.local.", A, "NxDomain"),
+        ("shop.svc.cluster.local.", A, "NoData"),
         ("_http._tcp.web.shop.svc.cluster.local.", SRV, "0 100 80 web.shop.svc.cluster.local. + 10.96.0.7"),
         ("_dns._udp.web.shop.svc.cluster.local.", SRV, "0 100 53 web.shop.svc.cluster.local. + 10.96.0.7"),
         ("_http._tcp.web.shop.svc.cluster.local.", A, "10.96.0.7"),
-        ("_http._udp.web.shop.svc.cluster.local.", SRV, "NoName"),
+        ("_http._udp.web.shop.svc.cluster.local.", SRV, "NxDomain"),
         // Pods that are not ready are not there.
         ("db.shop.svc.cluster.local.", A, "10.244.1.2, 10.244.2.3"),
         ("db-0.db.shop.svc.cluster.local.", A, "10.244.1.2"),
-        ("db-2.db.shop.svc.cluster.local.", A, "NoName"),
+        ("db-2.db.shop.svc.cluster.local.", A, "NxDomain"),
         ("10-244-2-3.db.shop.svc.cluster.local.", A, "10.244.2.3"),
         (
             "_pg._tcp.db.shop.svc.cluster.local.",
@@ -76,15 +76,15 @@ fn names_are_answered_as_the_specification_says() {
         ),
         ("outside.shop.svc.cluster.local.", A, "alias of example.com."),
         ("10-244-9-9.shop.pod.cluster.local.", A, "10.244.9.9"),
-        ("nobody.shop.pod.cluster.local.", A, "NoName"),
+        ("nobody.shop.pod.cluster.local.", A, "NxDomain"),
         ("7.0.96.10.in-addr.arpa.", PTR, "web.shop.svc.cluster.local."),
         ("2.1.244.10.in-addr.arpa.", PTR, "db-0.db.shop.svc.cluster.local."),
         ("3.2.244.10.in-addr.arpa.", PTR, "Elsewhere"),
         ("96.10.in-addr.arpa.", PTR, "Elsewhere"),
         ("dns-version.cluster.local.", TXT, "1.1.0"),
         ("example.com.", A, "Elsewhere"),
-        ("cluster.local.", A, "Nothing"),
-        ("nonsense.cluster.local.", A, "NoName"),
+        ("cluster.local.", A, "NoData"),
+        ("nonsense.cluster.local.", A, "NxDomain"),
     ] {
         assert_eq!(said(&zone, name, kind), expected, "{name} {kind}");
     }
@@ -105,14 +105,14 @@ fn a_name_without_a_port_has_the_srv_records_of_all_ports() {
     for (name, expected) in [
         ("db", "0 50 5432 db-0.db, 0 50 5432 10-244-2-3.db + 10.244.1.2, 10.244.2.3"),
         ("db-0.db", "0 100 5432 db-0.db + 10.244.1.2"),
-        ("db-2.db", "NoName"),
+        ("db-2.db", "NxDomain"),
         ("web", "0 50 80 web, 0 50 53 web + 10.96.0.7"),
         ("dns", "0 100 53 dns + 10.96.0.9"),
         ("p.dns", "0 100 5353 p.dns + 10.244.3.1"),
         ("unnamed", "0 100 4567 p.unnamed + 10.244.3.1"),
-        ("_._tcp.unnamed", "NoName"),
-        ("portless", "Nothing"),
-        ("empty", "NoName"),
+        ("_._tcp.unnamed", "NxDomain"),
+        ("portless", "NoData"),
+        ("empty", "NxDomain"),
         ("outside", "alias of example.com."),
     ] {
         let domain = ".shop.svc.cluster.local.";
@@ -137,14 +137,14 @@ fn each_family_has_its_records() {
     for (name, kind, expected) in [
         ("both.shop.svc", A, "10.96.0.7"),
         ("both.shop.svc", AAAA, "fd43::7"),
-        ("six.shop.svc", A, "Nothing"),
+        ("six.shop.svc", A, "NoData"),
         ("_http._tcp.both.shop.svc", SRV, "0 100 80 both.shop.svc.cluster.local. + 10.96.0.7, fd43::7"),
         ("db.shop.svc", AAAA, "fd42::2, fd42::3"),
         ("db-0.db.shop.svc", A, "10.244.1.2"),
         ("db-0.db.shop.svc", AAAA, "fd42::2"),
         ("fd42--3.db.shop.svc", AAAA, "fd42::3"),
         ("fd42--9.shop.pod", AAAA, "fd42::9"),
-        ("fd42--9.shop.pod", A, "Nothing"),
+        ("fd42--9.shop.pod", A, "NoData"),
     ] {
         assert_eq!(said(&zone, &format!("{name}.cluster.local."), kind), expected, "{name} {kind}");
     }
@@ -161,14 +161,14 @@ fn what_is_gone_leaves_nothing_behind() {
     let zone = zone();
     let endpoint =
         || zone.find_endpoint_pointer(&Name::from_ascii("9.1.244.10.in-addr.arpa.").unwrap(), RecordType::PTR);
-    assert_ne!(endpoint(), Found::Elsewhere);
+    assert_ne!(endpoint(), Answer::Elsewhere);
     zone.remove(&("shop".to_owned(), "web".to_owned()));
-    assert_eq!(said(&zone, "web.shop.svc.cluster.local.", RecordType::A), "NoName");
+    assert_eq!(said(&zone, "web.shop.svc.cluster.local.", RecordType::A), "NxDomain");
     assert_eq!(said(&zone, "7.0.96.10.in-addr.arpa.", RecordType::PTR), "Elsewhere");
     put(&zone, "db", json!({ "clusterIP": "None" }), &[]);
-    assert!(endpoint() == Found::Elsewhere && zone.known.read().endpoints.is_empty());
+    assert!(endpoint() == Answer::Elsewhere && zone.known.read().endpoints.is_empty());
     // Without a ready pod a headless Service has no name: the C library goes on with its list of domains.
-    assert_eq!(said(&zone, "db.shop.svc.cluster.local.", RecordType::A), "NoName");
+    assert_eq!(said(&zone, "db.shop.svc.cluster.local.", RecordType::A), "NxDomain");
     assert_eq!(said(&zone, "2.1.244.10.in-addr.arpa.", RecordType::PTR), "Elsewhere");
 }
 
@@ -194,6 +194,6 @@ fn the_largest_slice_keeps_all_addresses_and_a_bounded_number_of_srv_records() {
         [("db", RecordType::A, 1000), ("db", RecordType::SRV, RECORDS_MAX), ("_p20000._tcp.db", RecordType::SRV, 5)]
     {
         let found = zone.find(&Name::from_ascii(format!("{name}.shop.svc.cluster.local.")).unwrap(), kind);
-        assert!(matches!(found, Found::Records { answers, .. } if answers.len() == count), "{name} {kind}");
+        assert!(matches!(found, Answer::Records { answers, .. } if answers.len() == count), "{name} {kind}");
     }
 }

@@ -12,8 +12,8 @@ use super::echo::Echo;
 use super::keys::Stored;
 use super::layout::Id;
 use super::link::{Link, Standing, Wanted};
+use super::peer_paths::{Chooser, Links};
 use super::plan::{Member, Plan, are_remote};
-use super::ways::{Chooser, Links};
 use super::{Annotations, Filter, Options, Overlay, device, exposure};
 use crate::network::cidr::Cidr;
 use crate::network::places::{Place, Places};
@@ -282,7 +282,7 @@ impl Mesh {
             self.chooser = Chooser::default();
             return (Overlay::default(), Report::default());
         }
-        let terms = super::ways::Terms {
+        let terms = super::peer_paths::Terms {
             slot: self.stored.slot(),
             is_for_all: self.is_for_all(),
             is_enforced: enforced,
@@ -304,7 +304,7 @@ impl Mesh {
         let filter = Some(Filter { port: self.options.port, guarded, tunnel_only: choice.tunnel_only });
         let exposed = self.stored.exposed.iter().filter(|_| !terms.is_for_all).take(NAMES_MAX).cloned().collect();
         let report = Report { enforced, wireguard, paths: choice.paths, exposed, problem: None };
-        (Overlay { ways: choice.ways, filter, mtu: Some(terms.mtus[0]) }, report)
+        (Overlay { peer_paths: choice.peer_paths, filter, mtu: Some(terms.mtus[0]) }, report)
     }
 }
 

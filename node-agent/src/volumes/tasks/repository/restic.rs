@@ -38,7 +38,7 @@ pub(super) type Check<'a> = &'a dyn Fn() -> Result<(), VolumeError>;
 
 /// What a repository uses of its node.
 #[derive(Clone, Copy)]
-pub(in crate::volumes::tasks) struct Surroundings<'a> {
+pub(in crate::volumes::tasks) struct ResticContext<'a> {
     pub(in crate::volumes::tasks) attempt: &'a Attempt,
     pub(in crate::volumes::tasks) client: &'a kube::Client,
     /// The agent's directory.
@@ -47,7 +47,7 @@ pub(in crate::volumes::tasks) struct Surroundings<'a> {
     pub(in crate::volumes::tasks) directory: &'a Path,
 }
 
-impl Surroundings<'_> {
+impl ResticContext<'_> {
     /// Where the node keeps what it remembers of a repository.
     pub(super) fn memory_of(&self, repository: &Repository) -> PathBuf {
         self.state_dir.join("repositories").join(repository.to_string())
@@ -118,16 +118,19 @@ async fn session(link: &Link, method: Method) -> Result<Session, Failure> {
 impl<'a> Restic<'a> {
     /// Fails if restic is missing, or the masters cannot read the backups' location.
     pub(in crate::volumes::tasks) fn open_to_read(
-        surroundings: Surroundings<'a>,
+        restic_context: ResticContext<'a>,
         repository: &Repository,
         parts: Parts,
     ) -> Result<Self, VolumeError> {
-        Self::open(surroundings, repository, Some(Arc::new(parts)))
+        Self::open(restic_context, repository, Some(Arc::new(parts)))
     }
 
     /// Creates the repository if it is missing.
-    pub(super) fn open_to_write(surroundings: Surroundings<'a>, repository: &Repository) -> Result<Self, VolumeError> {
-        let mut restic = Self::open(surroundings, repository, None)?;
+    pub(super) fn open_to_write(
+        restic_context: ResticContext<'a>,
+        repository: &Repository,
+    ) -> Result<Self, VolumeError> {
+        let mut restic = Self::open(restic_context, repository, None)?;
         if !restic.session.exists {
             restic.run(&["init"])?.require_success()?;
             restic.session = restic.ask(session(&restic.link, Method::POST))?;
@@ -136,11 +139,11 @@ impl<'a> Restic<'a> {
     }
 
     fn open(
-        surroundings: Surroundings<'a>,
+        restic_context: ResticContext<'a>,
         repository: &Repository,
         parts: Option<Arc<Parts>>,
     ) -> Result<Self, VolumeError> {
-        let Surroundings { attempt, client, state_dir, directory } = surroundings;
+        let ResticContext { attempt, client, state_dir, directory } = restic_context;
         let (version, link) = (version()?, Link::new(client.clone(), repository, attempt.report.clone()));
         attempt.report.set_activity("opening the repository");
         let (mut first, method) = (link.clone(), if parts.is_some() { Method::GET } else { Method::POST });
@@ -148,7 +151,7 @@ impl<'a> Restic<'a> {
             first.patience = BEGIN_PATIENCE;
         }
         let session = attempt.block_on(session(&first, method))?.map_err(|failure| unmet(failure.message))?;
-        let own_locks = OwnLocks(surroundings.memory_of(repository).join("locks"));
+        let own_locks = OwnLocks(restic_context.memory_of(repository).join("locks"));
         let relay = attempt.block_on(Relay::start(link.clone(), own_locks.clone(), parts.clone()))??;
         let absolute = |path: &Path| std::path::absolute(path).map_err(VolumeError::io(path));
         let (cache, directory) = (absolute(&state_dir.join("restic-cache"))?, absolute(directory)?);

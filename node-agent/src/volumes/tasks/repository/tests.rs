@@ -154,17 +154,17 @@ impl Bench {
         fs::write(self.path(DATA).join(name), content).unwrap();
     }
 
-    fn attempt<T>(&self, work: impl FnOnce(Surroundings<'_>) -> T) -> T {
+    fn attempt<T>(&self, work: impl FnOnce(ResticContext<'_>) -> T) -> T {
         let _entered = self.runtime.enter();
         let attempt = Attempt::new(Turns::default(), self.report.clone(), CancellationToken::new());
         let directory = self.directory.path();
-        work(Surroundings { attempt: &attempt, client: &self.client, state_dir: directory, directory })
+        work(ResticContext { attempt: &attempt, client: &self.client, state_dir: directory, directory })
     }
 
     fn back_up_checked(&mut self, check: restic::Check<'_>) -> Result<Outcome, VolumeError> {
         (self.now, self.report) = (self.now + SignedDuration::from_mins(1), Report::default());
-        self.attempt(|surroundings| {
-            let mut writer = Writer::prepare(surroundings, &self.task, self.now)?;
+        self.attempt(|restic_context| {
+            let mut writer = Writer::prepare(restic_context, &self.task, self.now)?;
             let new = writer.upload(&Source { time: self.now, epoch: self.epoch, is_live: false, check })?;
             writer.finish(new)
         })
@@ -179,9 +179,9 @@ impl Bench {
     fn restore_as(&self, version: &str, owner: Option<Owner>) -> Result<Files, String> {
         let task = build!(RestoreTask { repository: self.task.repository.clone(), version: version.to_owned(), owner });
         let target = tempfile::tempdir().unwrap();
-        let restored = self.attempt(|surroundings| {
+        let restored = self.attempt(|restic_context| {
             let parts = Parts { directory: self.path("parts"), has_room: Box::new(|_| false) };
-            let restic = Restic::open_to_read(surroundings, &task.repository, parts)?;
+            let restic = Restic::open_to_read(restic_context, &task.repository, parts)?;
             restore(&restic, &choose(&restic, &task, self.now)?, target.path(), &|| Ok(()))
         });
         restored.map_err(|error| error.to_string())?.map_err(|fault| format!("{fault:?}"))?;
@@ -234,7 +234,7 @@ fn format_16_restores_only_in_the_namespace_that_owns_it() {
     let owner = |uid: &str| Some(build!(Owner { uid: uid.to_owned(), since: Some(Time(Timestamp::UNIX_EPOCH)) }));
     assert_eq!(bench.restore_as("claim", owner("first")).unwrap()["note"], b"kept\n");
     assert!(bench.restore_as("", owner("second")).unwrap_err().contains("belong to an earlier namespace"));
-    let open = |it: Surroundings<'_>| Restic::open_to_write(it, &bench.task.repository)?.snapshots();
+    let open = |it: ResticContext<'_>| Restic::open_to_write(it, &bench.task.repository)?.snapshots();
     let snapshot = bench.attempt(open).unwrap().remove(0);
     assert_eq!((snapshot.cluster(), snapshot.capacity()), (Some(CLUSTER), Some(32 << 20)));
 }
@@ -372,7 +372,7 @@ fn a_file_is_skipped_only_within_one_epoch() {
     ] {
         (bench.epoch, bench.task.verify, bench.task.keep) = (epoch, verify, 9);
         let id = bench.back_up().pop().unwrap();
-        let show = |it: Surroundings<'_>| {
+        let show = |it: ResticContext<'_>| {
             Restic::open_to_write(it, &bench.task.repository)?
                 .run(&["cat", "--no-lock", "snapshot", &id])?
                 .require_success()
@@ -395,9 +395,9 @@ fn a_restic_that_is_killed_has_found_no_damage() {
         }
         Ok(())
     };
-    let restored = bench.attempt(|surroundings| {
+    let restored = bench.attempt(|restic_context| {
         let parts = Parts { directory: bench.path("parts"), has_room: Box::new(|_| false) };
-        let restic = Restic::open_to_read(surroundings, &task.repository, parts)?;
+        let restic = Restic::open_to_read(restic_context, &task.repository, parts)?;
         let snapshot = choose(&restic, &task, bench.now)?;
         let _unanswered = bench.master.lock();
         restore(&restic, &snapshot, &bench.path("target"), &kill)

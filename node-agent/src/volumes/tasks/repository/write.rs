@@ -11,7 +11,7 @@ use kontiki_api::snapshot::{self, DAMAGED, DEFAULT, Snapshot};
 use serde::{Deserialize, Serialize};
 
 use super::repair::{self, Cursor, Finding};
-use super::restic::{Check, Restic, Run, Surroundings};
+use super::restic::{Check, Restic, ResticContext, Run};
 use super::{DATA, retention};
 use crate::volumes::VolumeError;
 use crate::volumes::plugins::unmet;
@@ -66,16 +66,16 @@ pub(in crate::volumes::tasks) struct Writer<'a> {
 impl<'a> Writer<'a> {
     /// Opens the repository, checks it, and takes up what an earlier attempt has uploaded.
     pub(in crate::volumes::tasks) fn prepare(
-        surroundings: Surroundings<'a>,
+        restic_context: ResticContext<'a>,
         task: &'a BackupTask,
         now: Timestamp,
     ) -> Result<Self, VolumeError> {
         if !task.repository.is_valid() {
             return Err(unmet("the task names no repository"));
         }
-        let directory = surroundings.memory_of(&task.repository);
+        let directory = restic_context.memory_of(&task.repository);
         let notes = fs::read(directory.join("notes.json")).ok().and_then(|json| serde_json::from_slice(&json).ok());
-        let restic = Restic::open_to_write(surroundings, &task.repository)?;
+        let restic = Restic::open_to_write(restic_context, &task.repository)?;
         let mut writer =
             Self { restic, task, directory, notes: notes.unwrap_or_default(), earlier: Vec::new(), damage: None };
         writer.check(now)?;

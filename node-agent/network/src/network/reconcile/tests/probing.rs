@@ -7,7 +7,7 @@ use testing::eventually_blocking;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::*;
-use crate::pod_health::{Corrections, PodId};
+use crate::pod_health::{PodId, ReadinessOverrides};
 
 /// Runs the probes of a node, and the passes and resets that follow from them, until the guard is dropped.
 fn watch(node: &Node) -> DropGuard {
@@ -36,7 +36,7 @@ fn await_avoided(node: &Node, names: &[&str]) {
 
 /// Shows that messages pass in both directions.
 fn await_report(from: &Node, to: &Node) {
-    let (name, pods) = (from.network.agent(), Corrections::from([(PodId::of("web"), false)]));
+    let (name, pods) = (from.network.agent(), ReadinessOverrides::from([(PodId::of("web"), false)]));
     from.network.set_pod_health(name, pods.clone());
     eventually_blocking(TIMEOUT, || {
         (to.network.pod_health.borrow().get(name) == Some(&pods)).then_some(()).ok_or("none")

@@ -13,9 +13,9 @@ use std::{
 use rustix::event::{PollFd, PollFlags, Timespec};
 
 /// For a start, an exec or a signal, which the new agent asks for again.
-pub(crate) const WORK: Duration = Duration::from_secs(1);
+pub(crate) const WORK_GRACE: Duration = Duration::from_secs(1);
 /// For `poststop` hooks and deletions, which follow a start that was cut short.
-pub(crate) const CLEANUP: Duration = Duration::from_secs(2);
+pub(crate) const CLEANUP_GRACE: Duration = Duration::from_secs(2);
 /// Why a program was killed.
 pub(crate) const REASON: &str = "killed because the agent has restarted";
 
@@ -40,7 +40,7 @@ pub(crate) fn reset() {
 }
 
 /// Whether a new agent has waited for `grace`.
-pub(crate) fn is_over(grace: Duration) -> bool {
+pub(crate) fn is_due(grace: Duration) -> bool {
     if LISTENER.with_borrow(|listener| listener.as_deref().is_some_and(has_connection)) {
         agent_waits();
     }

@@ -4,7 +4,7 @@ use serde::Deserialize;
 
 use super::objects::{Spec, Tls};
 use super::{Ingress, host_text};
-use crate::acme_terms::{NAMES_MAX, Wish, is_requested};
+use crate::acme_terms::{NAMES_MAX, RequestedCertificate, is_requested};
 use crate::route_table::Host;
 use crate::translation::Metadata;
 
@@ -39,21 +39,25 @@ impl From<Written> for Ingress {
 
 impl Ingress {
     /// The certificates that it asks for, if it has the ACME annotation. The one that exceeds [`NAMES_MAX`] is the last.
-    pub fn wishes(&self) -> Vec<Wish> {
+    pub fn requested_certificates(&self) -> Vec<RequestedCertificate> {
         let names = |tls: &Tls| -> Vec<String> {
             self.hosts_of(tls).iter().filter(|host| **host != Host::Any).map(host_text).collect()
         };
         // With the wildcards, so that they are refused and not ignored.
         let implied = [Tls { hosts: Vec::new(), secret_name: default_secret(&self.metadata) }];
-        let (mut wishes, mut count, of_rules) = (Vec::new(), 0, names(&implied[0]));
+        let (mut certificates, mut count, of_rules) = (Vec::new(), 0, names(&implied[0]));
         for tls in if self.spec.is_tls_implied { &implied[..] } else { &self.spec.tls } {
             let hosts = if tls.hosts.is_empty() { of_rules.clone() } else { names(tls) };
             count += hosts.len().max(1);
-            wishes.push(Wish { namespace: self.metadata.namespace.clone(), secret: tls.secret_name.clone(), hosts });
+            certificates.push(RequestedCertificate {
+                namespace: self.metadata.namespace.clone(),
+                secret: tls.secret_name.clone(),
+                hosts,
+            });
             if count > NAMES_MAX {
                 break;
             }
         }
-        wishes
+        certificates
     }
 }

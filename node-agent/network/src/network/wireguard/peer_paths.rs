@@ -6,7 +6,7 @@ use std::time::Duration;
 use kontiki_api::node_network::{PathKind, Paths};
 use tokio::time::Instant;
 
-use super::Way;
+use super::PeerPath;
 use super::exposure::Protection;
 use super::layout::{self, Id};
 use super::link::{Link, Standing};
@@ -30,7 +30,7 @@ pub(super) struct Terms {
 }
 
 pub(super) struct Choice {
-    pub(super) ways: BTreeMap<String, Way>,
+    pub(super) peer_paths: BTreeMap<String, PeerPath>,
     pub(super) paths: Vec<Paths>,
     /// The peers with [`Protection::Exposed`].
     pub(super) exposed: BTreeSet<String>,
@@ -63,7 +63,7 @@ impl Chooser {
         self.last_exposed.retain(|_, at| at.elapsed() < SWITCH_GRACE);
         self.last_exposed.extend(was_exposed.iter().map(|name| (name.clone(), Instant::now())));
 
-        let (mut ways, mut kinds, mut uses) = (BTreeMap::new(), Vec::new(), Vec::new());
+        let (mut peer_paths, mut kinds, mut uses) = (BTreeMap::new(), Vec::new(), Vec::new());
         let (mut exposed, mut tunnel_only) = (BTreeSet::new(), BTreeSet::new());
         for peer in &plan.peers {
             let standing = |id: &Id| links.get(id)?.standing(&peer.key(id.slot)?);
@@ -104,12 +104,15 @@ impl Chooser {
                 None => PathKind::Down,
             };
             kinds.push((peer.name.as_str(), kind));
-            ways.insert(peer.name.clone(), Way { allows_clear, ..way(plan, links, terms, peer, id, best.is_some()) });
+            peer_paths.insert(
+                peer.name.clone(),
+                PeerPath { allows_clear, ..peer_path(plan, links, terms, peer, id, best.is_some()) },
+            );
         }
 
-        let via = |name: &str| ways.get(name).and_then(|way: &Way| way.via.as_deref());
+        let via = |name: &str| peer_paths.get(name).and_then(|path: &PeerPath| path.via.as_deref());
         let paths = Paths::group(kinds.into_iter().map(|(name, kind)| (name, kind, via(name))));
-        Choice { ways, paths, exposed, tunnel_only, needs_former_key: needs_former_key(&uses) }
+        Choice { peer_paths, paths, exposed, tunnel_only, needs_former_key: needs_former_key(&uses) }
     }
 }
 
@@ -130,13 +133,13 @@ fn needs_former_key(peers: &[KeyUse]) -> bool {
     peers.iter().any(|peer| peer.has_old && peer.last != Some(true) && (peer.responds || peer.has_new || !is_proven))
 }
 
-fn way(plan: &Plan, links: &Links, terms: &Terms, peer: &Member, id: Option<Id>, responds: bool) -> Way {
+fn peer_path(plan: &Plan, links: &Links, terms: &Terms, peer: &Member, id: Option<Id>, responds: bool) -> PeerPath {
     let (relayed, is_remote) = (id.filter(|id| id.is_relayed), peer.is_remote_from(&plan.own));
     let via = relayed.filter(|_| responds).and_then(|id| relay(plan, links.get(&id)?, id, peer));
     let fix = fix(plan, peer, id.map_or(terms.slot, |id| id.slot));
     let is_avoidable = peer.is_open() || plan.own.is_open() || !is_remote;
     let warning = via.as_ref().filter(|_| is_avoidable);
-    Way {
+    PeerPath {
         device: id.and_then(|id| links.get(&id)?.index),
         allows_clear: false,
         path: if via.is_some() { Path::Relayed } else { Path::Wireguard },
@@ -201,10 +204,10 @@ mod tests {
         };
 
         let exposed = choose(&["n2"]);
-        assert!(exposed.ways.is_empty() && exposed.tunnel_only.is_empty() && exposed.exposed.contains("n2"));
+        assert!(exposed.peer_paths.is_empty() && exposed.tunnel_only.is_empty() && exposed.exposed.contains("n2"));
 
         let switched = choose(&[]);
-        assert!(!switched.ways["n2"].allows_clear && switched.tunnel_only.is_empty());
+        assert!(!switched.peer_paths["n2"].allows_clear && switched.tunnel_only.is_empty());
 
         tokio::time::advance(SWITCH_GRACE).await;
         let settled = choose(&[]);

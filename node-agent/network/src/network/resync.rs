@@ -14,7 +14,8 @@ use super::{NetworkError, PodNetwork};
 /// After this time there is a pass anyway, in case the kernel has changed something without a notification.
 const TRUSTED_MAX: Duration = Duration::from_secs(60);
 
-pub(super) struct Upkeep {
+/// Runs a full pass when the host's network may differ from the topology.
+pub(super) struct Resync {
     network: Arc<PodNetwork>,
     /// Without them, every check and every join needs a pass.
     notifications: Option<Notifications>,
@@ -28,7 +29,7 @@ struct Settled {
     read_at: Instant,
 }
 
-impl Upkeep {
+impl Resync {
     pub(super) fn new(network: Arc<PodNetwork>) -> Self {
         let notifications = Notifications::open();
         if let Err(error) = &notifications {

@@ -21,18 +21,18 @@ fn topology(peers: impl IntoIterator<Item = u8>) -> Arc<Topology> {
     Arc::new(topology)
 }
 
-async fn open(settings: Settings) -> Upkeep {
+async fn open(settings: Settings) -> Resync {
     sh("echo 0 >/proc/sys/net/ipv6/conf/default/accept_dad");
     uplink("192.168.77.1").await;
-    Upkeep::new(Arc::new(PodNetwork::open(settings).await.unwrap()))
+    Resync::new(Arc::new(PodNetwork::open(settings).await.unwrap()))
 }
 
 /// Makes passes until a check needs none. New links cause notifications for a moment.
-async fn settle(upkeep: &mut Upkeep, topology: &Arc<Topology>) {
+async fn settle(resync: &mut Resync, topology: &Arc<Topology>) {
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        assert!(upkeep.reconcile(topology.clone()).await.unwrap());
-        if upkeep.check().await {
+        assert!(resync.reconcile(topology.clone()).await.unwrap());
+        if resync.check().await {
             return;
         }
         assert!(Instant::now() < deadline, "each check needs a pass");
@@ -40,8 +40,8 @@ async fn settle(upkeep: &mut Upkeep, topology: &Arc<Topology>) {
 }
 
 /// All that the agent keeps in the kernel.
-fn state(upkeep: &Upkeep) -> String {
-    let tunnel = &upkeep.network.tunnel;
+fn state(resync: &Resync) -> String {
+    let tunnel = &resync.network.tunnel;
     sh(&format!(
         "(ip route; ip -6 route show proto 75; ip neigh show nud permanent; ip -br -4 addr show {tunnel}; bridge fdb show dev {tunnel}
         nft list ruleset; cd /proc/sys/net; grep . ipv?/conf/*/forwarding ipv4/conf/{tunnel}/rp_filter netfilter/*liberal /dev/null
@@ -57,8 +57,8 @@ fn tables() -> String {
 #[test]
 fn joins_without_a_pass_leave_what_a_pass_would_build() {
     TestHost::new().run(|settings| async move {
-        let mut upkeep = open(settings).await;
-        settle(&mut upkeep, &topology([2])).await;
+        let mut resync = open(settings).await;
+        settle(&mut resync, &topology([2])).await;
         let first_tables = tables();
 
         // A late notification of the new links may force a pass, so nodes join until four in a row have needed none.
@@ -68,28 +68,28 @@ fn joins_without_a_pass_leave_what_a_pass_would_build() {
             last += 1;
             assert!(last < 100, "joins keep needing passes");
             in_a_row += 1;
-            if !upkeep.extend(&topology(2..=last)).await {
+            if !resync.extend(&topology(2..=last)).await {
                 in_a_row = 0;
-                settle(&mut upkeep, &topology(2..=last)).await;
+                settle(&mut resync, &topology(2..=last)).await;
             }
         }
-        assert_eq!(upkeep.network.targets.borrow().peers.len(), usize::from(last) - 1);
-        assert_eq!(upkeep.network.peer_cidrs.borrow().len(), 2 * (usize::from(last) - 1));
+        assert_eq!(resync.network.targets.borrow().peers.len(), usize::from(last) - 1);
+        assert_eq!(resync.network.peer_cidrs.borrow().len(), 2 * (usize::from(last) - 1));
 
         for (topology, has_left) in [(topology(2..=last), false), (topology(4..=last), true)] {
             if has_left {
                 let tables_before = tables();
-                assert!(!upkeep.extend(&topology).await);
-                upkeep.reconcile(topology.clone()).await.unwrap();
+                assert!(!resync.extend(&topology).await);
+                resync.reconcile(topology.clone()).await.unwrap();
                 assert_eq!(tables(), tables_before);
             } else {
                 assert_eq!(tables(), first_tables);
             }
 
-            let changed = state(&upkeep);
-            sh(&format!("nft flush ruleset; ip route flush proto 75; ip link del {}", upkeep.network.tunnel));
-            settle(&mut upkeep, &topology).await;
-            assert_eq!(changed, state(&upkeep));
+            let changed = state(&resync);
+            sh(&format!("nft flush ruleset; ip route flush proto 75; ip link del {}", resync.network.tunnel));
+            settle(&mut resync, &topology).await;
+            assert_eq!(changed, state(&resync));
         }
     });
 }
@@ -97,17 +97,17 @@ fn joins_without_a_pass_leave_what_a_pass_would_build() {
 #[test]
 fn a_join_hides_no_damage_and_replaces_no_route_of_another_program() {
     TestHost::new().run(|settings| async move {
-        let mut upkeep = open(settings).await;
-        settle(&mut upkeep, &topology([2])).await;
+        let mut resync = open(settings).await;
+        settle(&mut resync, &topology([2])).await;
         sh("ip route add 10.244.3.0/24 via 192.168.77.9");
-        assert!(!upkeep.extend(&topology(2..=3)).await);
-        settle(&mut upkeep, &topology(2..=3)).await;
+        assert!(!resync.extend(&topology(2..=3)).await);
+        settle(&mut resync, &topology(2..=3)).await;
         assert!(sh("ip route").contains("10.244.3.0/24 via 192.168.77.9"));
 
-        sh(&format!("nft flush set ip kontiki-pods-{} nodes", veth::hex(upkeep.network.agent(), 4)));
-        upkeep.extend(&topology(2..=4)).await;
-        if !upkeep.check().await {
-            upkeep.reconcile(topology(2..=4)).await.unwrap();
+        sh(&format!("nft flush set ip kontiki-pods-{} nodes", veth::hex(resync.network.agent(), 4)));
+        resync.extend(&topology(2..=4)).await;
+        if !resync.check().await {
+            resync.reconcile(topology(2..=4)).await.unwrap();
         }
         assert!(sh("nft list ruleset").contains("192.168.78.2"));
     });
@@ -116,14 +116,14 @@ fn a_join_hides_no_damage_and_replaces_no_route_of_another_program() {
 #[test]
 fn each_kind_of_damage_is_found_by_the_next_check() {
     TestHost::new().run(|settings| async move {
-        let mut upkeep = open(settings).await;
-        let (network, topology) = (upkeep.network.clone(), topology(2..=3));
-        settle(&mut upkeep, &topology).await;
+        let mut resync = open(settings).await;
+        let (network, topology) = (resync.network.clone(), topology(2..=3));
+        settle(&mut resync, &topology).await;
         let pod = network.attach("pod").await.unwrap();
         let (tunnel, link) = (&network.tunnel, network.link_name("pod"));
         let table = format!("kontiki-pods-{}", veth::hex(network.agent(), 4));
-        settle(&mut upkeep, &topology).await;
-        let before = state(&upkeep);
+        settle(&mut resync, &topology).await;
+        let before = state(&resync);
 
         for damage in [
             "ip route del 10.244.3.0/24".to_owned(),
@@ -146,12 +146,12 @@ fn each_kind_of_damage_is_found_by_the_next_check() {
             format!("nft delete table ip6 {table}"),
         ] {
             sh(&damage);
-            assert_ne!(state(&upkeep), before, "{damage}");
-            if !upkeep.check().await {
-                upkeep.reconcile(topology.clone()).await.unwrap();
+            assert_ne!(state(&resync), before, "{damage}");
+            if !resync.check().await {
+                resync.reconcile(topology.clone()).await.unwrap();
             }
-            assert_eq!(state(&upkeep), before, "{damage}");
-            settle(&mut upkeep, &topology).await;
+            assert_eq!(state(&resync), before, "{damage}");
+            settle(&mut resync, &topology).await;
         }
         network.clean_up().await.unwrap();
     });
@@ -160,7 +160,7 @@ fn each_kind_of_damage_is_found_by_the_next_check() {
 #[test]
 fn other_neighbours_cause_no_pass_but_lost_notifications_and_time_do() {
     TestHost::new().run(|settings| async move {
-        let mut upkeep = open(settings).await;
+        let mut resync = open(settings).await;
         let topology = topology(2..=3);
         let churn = |count: u32| {
             let commands = "neigh add 192.168.77.9 dev up0 lladdr 2:0:0:0:0:9\\nneigh del 192.168.77.9 dev up0\\n";
@@ -168,18 +168,18 @@ fn other_neighbours_cause_no_pass_but_lost_notifications_and_time_do() {
         };
 
         let deadline = Instant::now() + TIMEOUT;
-        while !upkeep.check().await {
+        while !resync.check().await {
             assert!(Instant::now() < deadline, "a neighbour on the uplink causes passes");
-            settle(&mut upkeep, &topology).await;
+            settle(&mut resync, &topology).await;
             churn(1);
         }
 
         churn(3000);
-        assert!(!upkeep.check().await);
+        assert!(!resync.check().await);
 
-        settle(&mut upkeep, &topology).await;
+        settle(&mut resync, &topology).await;
         tokio::time::pause();
         tokio::time::advance(TRUSTED_MAX).await;
-        assert!(!upkeep.check().await);
+        assert!(!resync.check().await);
     });
 }
