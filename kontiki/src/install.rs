@@ -224,8 +224,8 @@ impl Installation<'_> {
         identity: &[&str],
         say: &mut dyn FnMut(&str),
     ) -> Result<&'static str> {
-        if fs::read_to_string(kontiki_config::PATH).ok().as_ref() != Some(&self.plan.text) {
-            write(kontiki_config::PATH, &self.plan.text, 0o600)?;
+        if fs::read_to_string(kontiki_host::config_file::PATH).ok().as_ref() != Some(&self.plan.text) {
+            write(kontiki_host::config_file::PATH, &self.plan.text, 0o600)?;
         }
         if Proxies::stored() != self.proxies {
             self.proxies.store()?;
@@ -267,8 +267,8 @@ impl Installation<'_> {
             return Ok("The services stay installed and keep trying.".to_owned());
         }
         match &plan.former_text {
-            Some(text) => write(kontiki_config::PATH, text, 0o600)?,
-            None => files::remove_durably(Path::new(kontiki_config::PATH))?,
+            Some(text) => write(kontiki_host::config_file::PATH, text, 0o600)?,
+            None => files::remove_durably(Path::new(kontiki_host::config_file::PATH))?,
         }
         self.former_proxies.store()?;
         let mut outcome = "Nothing was installed or changed.".to_owned();

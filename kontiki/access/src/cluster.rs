@@ -226,6 +226,32 @@ fn tag(dir: &Path) -> String {
     hash.as_ref()[..4].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
+/// Gives the files that are for the user to whoever called `sudo`: kubectl and etcdctl need no root. The hosts'
+/// directories and their saved copies stay root's own.
+pub fn hand_over(cluster: &Cluster) -> Result<()> {
+    let id = |name: &str| std::env::var(name).ok()?.parse::<u32>().ok();
+    let (Some(user), Some(group)) = (id("SUDO_UID"), id("SUDO_GID")) else { return Ok(()) };
+    let mut paths = vec![cluster.dir.clone()];
+    for folder in [cluster.dir.clone(), cluster.dir.join("etcd")].into_iter().filter(|dir| dir.exists()) {
+        let entries = std::fs::read_dir(&folder)?.collect::<std::io::Result<Vec<_>>>()?;
+        paths.extend(
+            entries
+                .into_iter()
+                .map(|entry| entry.path())
+                .filter(|path| !path.ends_with("hosts") && !path.ends_with("saved")),
+        );
+    }
+    paths.iter().try_for_each(|path| change_owner(path, user, group))
+}
+
+/// A file may be gone since it was listed: the cluster's processes write theirs under a temporary name.
+fn change_owner(path: &std::path::Path, user: u32, group: u32) -> Result<()> {
+    match std::os::unix::fs::lchown(path, Some(user), Some(group)) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        done => done.with_context(|| format!("cannot change the owner of {} to the user", path.display())),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -270,5 +296,13 @@ mod tests {
         made.format = 99;
         made.save().unwrap();
         assert!(Cluster::load(dir.path()).unwrap_err().to_string().contains("format 99"));
+    }
+
+    #[test]
+    fn a_file_that_is_gone_needs_no_owner_but_other_errors_count() {
+        let dir = tempfile::tempdir().unwrap();
+        change_owner(&dir.path().join("proxy.pid.new"), 1000, 1000).unwrap();
+        std::fs::write(dir.path().join("file"), "").unwrap();
+        assert!(change_owner(&dir.path().join("file/below"), 1000, 1000).is_err());
     }
 }

@@ -11,6 +11,8 @@ use http::Method;
 use kontiki_access::{
     admin::{Admin, MasterDir},
     backup_record::{KEY_EXPORTED, MASTERS, Place, REQUESTS, Record, row},
+    connection::{Connection, TargetArgs},
+    output::{self, OutputArgs},
     routes::{RECOVERY_KEYS_PATH, TAKE_OVER_PATH},
 };
 use kontiki_backup::{
@@ -24,9 +26,7 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
-    connection::{Connection, TargetArgs},
     master_dir::{AdminArgs, own_master, own_masters},
-    output::{self, OutputArgs},
     restore::{self, Backup},
     restore_namespace::{self, NamespaceArgs, Source},
     volume::catalog,

@@ -5,13 +5,11 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use api::view::{UnstructuredList, View as _};
 use http::{Method, Request, header};
-use kontiki_access::api_access::Refusal;
+use kontiki_access::{api_access::Refusal, connection::Connection};
 use kube::core::Status;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
-
-use crate::connection::Connection;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_millis(500);

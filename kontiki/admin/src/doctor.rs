@@ -8,15 +8,17 @@ use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum};
+use kontiki_access::{
+    connection::{Connection, NoCluster, TargetArgs},
+    output::Output,
+};
 use kontiki_preflight::{Finding, Findings, Level};
 use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 
 use self::matrix::Matrix;
 use crate::{
-    connection::{Connection, NoCluster, TargetArgs},
     node_loss,
-    output::Output,
     problems::{Finder, Survey, Timeouts, nodes},
 };
 

@@ -9,13 +9,15 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
-use kontiki_access::{cluster::Cluster, clusters};
+use kontiki_access::{
+    cluster::Cluster,
+    clusters,
+    output::{OutputArgs, cell},
+};
 use kontiki_host::text::align;
 use kontiki_pki::identity::Node;
 use node_agent::image::{Inventory, Listed};
 use serde::Serialize;
-
-use crate::output::{OutputArgs, cell};
 
 /// Where to look without `--dir`, if there is no local cluster.
 const AGENT_DIR: &str = "/var/lib/kontiki/agent";

@@ -85,7 +85,7 @@ pub async fn run(args: KubeconfigArgs) -> Result<String> {
     };
     let kubeconfig = assemble(&name, &admin.keys().cluster_bundle(), &pair, &masters, route);
     let text = kubeconfig.to_yaml().map_err(|reason| anyhow!(reason))?;
-    crate::output::keep_private();
+    kontiki_access::output::keep_private();
     Ok(format!("# Holds the private key of the user {user:?}. Valid until {until}.\n{text}"))
 }
 

@@ -7,12 +7,10 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use kontiki_access::target::Target;
+use kontiki_access::{output::counted, target::Target};
 use kontiki_host::{files, shutdown};
 use kontiki_master::leaving::MARK;
 use kontiki_pki::identity::Master;
-
-use crate::output::counted;
 
 /// Removes the master of this directory from its cluster.
 pub async fn run(dir: &Path) -> Result<String> {

@@ -2,7 +2,6 @@
 
 pub mod backup;
 mod cluster;
-pub mod connection;
 pub mod doctor;
 pub mod image;
 pub mod kubeconfig;
@@ -12,7 +11,6 @@ mod master_dir;
 mod memory_budget;
 pub mod network;
 pub mod node_loss;
-pub mod output;
 mod pod_traffic;
 pub mod problems;
 pub mod recover;

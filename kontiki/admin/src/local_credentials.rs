@@ -4,13 +4,13 @@ pub mod contexts;
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use api::view::{List, View as _};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use client::{Kubeconfig, kubeconfig::Parts};
 use kontiki_access::{
     admin::{Admin, MasterDir},
-    cluster::Cluster,
+    cluster::{Cluster, hand_over},
     etcd,
 };
 use kontiki_host::files;
@@ -161,32 +161,6 @@ fn write_etcd(cluster: &Cluster, access: &etcd::Access) -> Result<()> {
     hand_over(cluster)
 }
 
-/// Gives the files that are for the user to whoever called `sudo`: kubectl and etcdctl need no root. The hosts'
-/// directories and their saved copies stay root's own.
-pub fn hand_over(cluster: &Cluster) -> Result<()> {
-    let id = |name: &str| std::env::var(name).ok()?.parse::<u32>().ok();
-    let (Some(user), Some(group)) = (id("SUDO_UID"), id("SUDO_GID")) else { return Ok(()) };
-    let mut paths = vec![cluster.dir.clone()];
-    for folder in [cluster.dir.clone(), cluster.dir.join("etcd")].into_iter().filter(|dir| dir.exists()) {
-        let entries = std::fs::read_dir(&folder)?.collect::<std::io::Result<Vec<_>>>()?;
-        paths.extend(
-            entries
-                .into_iter()
-                .map(|entry| entry.path())
-                .filter(|path| !path.ends_with("hosts") && !path.ends_with("saved")),
-        );
-    }
-    paths.iter().try_for_each(|path| change_owner(path, user, group))
-}
-
-/// A file may be gone since it was listed: the cluster's processes write theirs under a temporary name.
-fn change_owner(path: &std::path::Path, user: u32, group: u32) -> Result<()> {
-    match std::os::unix::fs::lchown(path, Some(user), Some(group)) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-        done => done.with_context(|| format!("cannot change the owner of {} to the user", path.display())),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -207,13 +181,5 @@ mod tests {
             file
         };
         assert_eq!(renew(edited(b"old"), &written(b"new")).unwrap(), edited(b"new"));
-    }
-
-    #[test]
-    fn a_file_that_is_gone_needs_no_owner_but_other_errors_count() {
-        let dir = tempfile::tempdir().unwrap();
-        change_owner(&dir.path().join("proxy.pid.new"), 1000, 1000).unwrap();
-        std::fs::write(dir.path().join("file"), "").unwrap();
-        assert!(change_owner(&dir.path().join("file/below"), 1000, 1000).is_err());
     }
 }

@@ -7,23 +7,15 @@ use clap::Args;
 use kontiki_access::{
     admin::{Admin, MasterDir},
     cluster::Cluster,
+    connection::server_dir,
 };
 use kontiki_config::Config;
-use kontiki_host::flags::CONFIG_VARIABLE;
-
-const SERVER_DIR: &str = "/var/lib/kontiki/server";
 
 /// A value of this machine's configuration file, which only root can read.
-pub(crate) fn setting(key: &str) -> Option<String> {
-    let file = std::env::var_os(CONFIG_VARIABLE).map_or_else(|| kontiki_config::PATH.into(), PathBuf::from);
+fn setting(key: &str) -> Option<String> {
+    let file = kontiki_host::config_file::path();
     let (_, config) = Config::read(&file).ok()??;
     config.get(key).map(str::to_owned)
-}
-
-/// The directory of this machine's master: by the environment, by the configuration file, or the default.
-pub(crate) fn server_dir() -> PathBuf {
-    let configured = || setting("server-dir").map(PathBuf::from);
-    std::env::var_os("KONTIKI_SERVER_DIR").map(PathBuf::from).or_else(configured).unwrap_or_else(|| SERVER_DIR.into())
 }
 
 /// Whose keys a command uses.

@@ -6,7 +6,11 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use api::view::{View as _, core::v1::ConfigMap};
 use clap::{Args, Subcommand};
 use http::Method;
-use kontiki_access::objects::{self, Node};
+use kontiki_access::{
+    connection::{Connection, TargetArgs},
+    objects::{self, Node},
+    output::{OutputArgs, cell},
+};
 use kontiki_api::node_network::{CONFIG_MAP, DEFAULT_PORT, ENCRYPTION, Encryption, NAMESPACE, Setting};
 use kontiki_host::{
     flags::long_duration,
@@ -18,8 +22,6 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     cluster::{Cluster, has_code},
-    connection::{Connection, TargetArgs},
-    output::{OutputArgs, cell},
     pod_traffic::{PodTraffic, first, ready, shown},
 };
 

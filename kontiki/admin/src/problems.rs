@@ -15,13 +15,12 @@ mod upgrade;
 use std::{future::Future, pin::Pin, time::Duration};
 
 use anyhow::Result;
-use kontiki_access::api_access::ApiAccess;
+use kontiki_access::{api_access::ApiAccess, connection::Connection};
 use kontiki_host::text::printable;
 use kontiki_preflight::{Finding, Level};
 use serde::Serialize;
 
 pub(crate) use self::survey::{Survey, Timeouts};
-use crate::connection::Connection;
 
 /// So many problems are named in `status`, and for each check of `doctor`.
 const NAMED_MAX: usize = 8;

@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use api::view::{View as _, core::v1::ConfigMap};
-use kontiki_access::store_report;
+use kontiki_access::{output::counted, store_report};
 use kontiki_backup::{
     archive::{self, Head, Manifest},
     key::RecoveryKey,
@@ -33,8 +33,6 @@ use store::{
     mvccpb::KeyValue,
     restore::{self, Contents, SeedMember},
 };
-
-use crate::output::counted;
 
 pub(crate) mod cron_jobs;
 mod rows;

@@ -11,6 +11,10 @@ use api::view::metadata;
 use clap::Args;
 use http::Method;
 use jiff::Timestamp;
+use kontiki_access::{
+    connection::{Connection, TargetArgs},
+    output::counted,
+};
 use kontiki_api::{
     repository::{Catalog, Listed},
     snapshot::Snapshot,
@@ -32,8 +36,6 @@ use self::{
 };
 use crate::{
     cluster::{Cluster, has_code, into_items},
-    connection::{Connection, TargetArgs},
-    output::counted,
     volume::{catalog, trash::NODE_TIMEOUT},
     volume_objects::annotation,
 };

@@ -9,7 +9,12 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, Subcommand};
 use client::Kubeconfig;
 use jiff::Timestamp;
-use kontiki_access::{admin::Admin, culprits::GroupReport, target::Target};
+use kontiki_access::{
+    admin::Admin,
+    culprits::GroupReport,
+    output::{List, OutputArgs},
+    target::Target,
+};
 use kontiki_api::{
     node_identity::NODE_PREFIX,
     revocation::{self, Record},
@@ -23,11 +28,7 @@ use proto::etcdserverpb::RequestOp;
 use serde::Serialize;
 use store::Symptom;
 
-use crate::{
-    local_credentials,
-    master_dir::AdminArgs,
-    output::{List, OutputArgs},
-};
+use crate::{local_credentials, master_dir::AdminArgs};
 
 /// Flags of `kontiki revoke`.
 #[derive(Args, Clone, Debug)]

@@ -11,14 +11,12 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, Subcommand};
+use kontiki_access::connection::{self, Connection, TargetArgs};
 use kontiki_master::MasterArgs;
 use kontiki_pki::identity::Master;
 use store::restore::Contents;
 
-use crate::{
-    connection::{self, Connection, TargetArgs},
-    restore::{Saved, inspect},
-};
+use crate::restore::{Saved, inspect};
 
 mod source;
 

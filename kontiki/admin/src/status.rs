@@ -6,8 +6,10 @@ use anyhow::{Context as _, Result, anyhow};
 use clap::Args;
 use kontiki_access::{
     backup_report::BackupReport,
+    connection::{Connection, TargetArgs, is_denied, kontiki_version},
     culprits::GroupReport,
     objects,
+    output::Output,
     store_report::{self, MemberReport, Role, StoreReport},
     target::Target,
 };
@@ -22,8 +24,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     backup::rehearse,
-    connection::{Connection, TargetArgs, is_denied, kontiki_version},
-    output::Output,
     pod_traffic::PodTraffic,
     problems::{Finder, Problems, Survey, Timeouts, masters::wrong_clocks},
 };

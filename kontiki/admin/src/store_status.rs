@@ -2,13 +2,12 @@
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use kontiki_access::store_report::MemberReport;
-use kontiki_host::text::{align, printable};
-
-use crate::{
+use kontiki_access::{
     connection::{Connection, TargetArgs},
     output::Output,
+    store_report::MemberReport,
 };
+use kontiki_host::text::{align, printable};
 
 /// Flags of `kontiki store`.
 #[derive(Args, Clone, Debug)]

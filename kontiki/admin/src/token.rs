@@ -3,7 +3,10 @@
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
-use kontiki_access::admin::Admin;
+use kontiki_access::{
+    admin::Admin,
+    output::{List, OutputArgs, cell, keep_private},
+};
 use kontiki_host::text::align;
 use kontiki_pki::{
     join::token::{self, Record, Role},
@@ -11,10 +14,7 @@ use kontiki_pki::{
 };
 use serde::Serialize;
 
-use crate::{
-    master_dir::AdminArgs,
-    output::{List, OutputArgs, cell, keep_private},
-};
+use crate::master_dir::AdminArgs;
 
 /// Flags of `kontiki token`.
 #[derive(Args, Clone, Debug)]

@@ -9,7 +9,12 @@ use std::{
 use anyhow::{Context as _, Result, bail, ensure};
 use api::view::{View as _, core::v1::Node, metadata};
 use clap::{Arg, ArgGroup, Args};
-use kontiki_access::{api_access::ApiAccess, store_report::MemberReport};
+use kontiki_access::{
+    api_access::ApiAccess,
+    connection::{Connection, TargetArgs},
+    output::OutputArgs,
+    store_report::MemberReport,
+};
 use kontiki_host::{flags::long_duration, text::printable};
 use kontiki_upgrade::{
     plan::Phase,
@@ -20,11 +25,7 @@ use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
 use self::{masters::Masters, package::Binary};
-use crate::{
-    cluster::into_items,
-    connection::{Connection, TargetArgs},
-    output::OutputArgs,
-};
+use crate::cluster::into_items;
 
 mod masters;
 mod package;

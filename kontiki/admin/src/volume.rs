@@ -5,14 +5,13 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result, bail};
 use api::view::View as _;
 use clap::{Args, Subcommand};
+use kontiki_access::{connection::TargetArgs, output::OutputArgs};
 use kontiki_api::repository::Repository;
 use kontiki_backup::key::RecoveryKey;
 
 use self::{cluster::Cluster, replace::Wishes};
 use crate::{
-    connection::TargetArgs,
     master_dir::AdminArgs,
-    output::OutputArgs,
     volume_objects::{Volume, annotation, node_of},
 };
 

@@ -3,8 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
-use kontiki_access::cluster::FolderArgs;
-use kontiki_admin::output::Output;
+use kontiki_access::{cluster::FolderArgs, output::Output};
 use kontiki_host::flags::duration;
 
 use crate::faults::{

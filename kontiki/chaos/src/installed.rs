@@ -11,8 +11,10 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use kontiki_access::api_access::ApiAccess;
-use kontiki_admin::connection::{Connection, TargetArgs};
+use kontiki_access::{
+    api_access::ApiAccess,
+    connection::{Connection, TargetArgs},
+};
 use kontiki_host::{shutdown, text::printable};
 use tokio::{
     io::AsyncWriteExt as _,

@@ -7,8 +7,10 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use futures_util::future::OptionFuture;
-use kontiki_access::cluster::Cluster;
-use kontiki_admin::output::{Output, counted};
+use kontiki_access::{
+    cluster::Cluster,
+    output::{Output, counted},
+};
 use kontiki_host::machine;
 use tokio::{
     task::block_in_place,
@@ -94,7 +96,7 @@ async fn attempt(args: &RunArgs, say: &mut dyn FnMut(&str)) -> Result<bool> {
         let hits = evidence.injected.iter().map(|one| format!("{:.1} s: {}", evidence.seconds(one.began), one.title()));
         let written = report.write(args).and(plan.scenario.save(&saved, &Vec::from_iter(hits)));
         // The user who has called sudo may read the saved scenario.
-        let written = written.and_then(|()| kontiki_admin::local_credentials::hand_over(&cluster));
+        let written = written.and_then(|()| kontiki_access::cluster::hand_over(&cluster));
         if !report.passed() {
             say(&format!("To replay or shrink this run, use -f {}", saved.display()));
         }

@@ -2,8 +2,6 @@
 //!
 //! Keys and variables are derived from the flags, so a new flag has both. A flag wins over its variable, and that over the file.
 
-mod as_typed;
-
 use std::{
     any::TypeId,
     collections::BTreeMap,
@@ -18,17 +16,15 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use apimachinery::codec::yaml;
 use clap::{Arg, ArgAction, Args as _, Command, FromArgMatches};
 use kontiki_agent::AgentArgs;
-use kontiki_host::flags::{CONFIG_VARIABLE, with_variable};
+use kontiki_host::{
+    config_file::{self, AsTyped, FILE_BYTES_MAX, PATH},
+    flags::{CONFIG_VARIABLE, with_variable},
+};
 use kontiki_master::ServerArgs;
 use serde_json::Value;
 
-use crate::as_typed::AsTyped;
-
-/// The file that is read, if it exists, when no other is named.
-pub const PATH: &str = "/etc/kontiki/config.yaml";
 /// The one key that is no flag of a service: `kontiki install server` reads it.
 pub const DISABLE_AGENT: &str = "disable-agent";
-const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// A command that reads the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -283,11 +279,7 @@ pub fn service_dir(line: &[OsString]) -> Option<PathBuf> {
     let (key, flag) = service.flags().into_iter().find(|(_, flag)| flag.get_long() == Some("dir"))?;
     let in_file = || {
         let file = given_path(&words, "--config", CONFIG_VARIABLE.as_ref()).unwrap_or_else(|| PATH.into());
-        // A pipe can be read only once.
-        let file = Some(file).filter(|file| file.is_file()).and_then(|file| File::open(file).ok())?;
-        let text = std::io::read_to_string(file.take(FILE_BYTES_MAX)).ok()?;
-        let document = yaml::file::read_with(&text, AsTyped(&yaml::file::read(&text).ok()?)).ok()?;
-        document.get(key)?.as_str().map(PathBuf::from)
+        config_file::directory(&file, &key)
     };
     let default = || flag.get_default_values().first().map(PathBuf::from);
     given_path(&words, "--dir", flag.get_env()?).or_else(in_file).or_else(default)

@@ -1,6 +1,7 @@
 //! What every command needs from the machine: durable files, names and addresses, processes, signals and systemd.
 
 pub mod clock_offset;
+pub mod config_file;
 pub mod files;
 pub mod flags;
 pub mod machine;

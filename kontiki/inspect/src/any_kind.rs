@@ -12,9 +12,9 @@ use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use kontiki_access::{
     api_access::{ApiAccess, Transport},
+    connection::{Connection, TargetArgs},
     kubeconfig::{self as load, Merged},
 };
-use kontiki_admin::connection::{Connection, TargetArgs};
 use kontiki_host::text::printable;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;

@@ -1,7 +1,7 @@
 //! The flags that name one object, for `kontiki why` and `kontiki history`.
 
 use clap::Args;
-use kontiki_admin::{connection::TargetArgs, output::Output};
+use kontiki_access::{connection::TargetArgs, output::Output};
 
 /// One object of a cluster.
 #[derive(Args, Clone, Debug)]

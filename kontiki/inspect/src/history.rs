@@ -4,7 +4,7 @@ use std::io::IsTerminal as _;
 
 use anyhow::Result;
 use api::view::{View as _, core::v1::Secret};
-use kontiki_admin::output::Output;
+use kontiki_access::output::Output;
 use kontiki_host::text::printable;
 use serde::Serialize;
 use serde_json::Value;

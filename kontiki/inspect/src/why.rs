@@ -9,11 +9,8 @@ use anyhow::Result;
 use api::json;
 use futures_util::{StreamExt as _, stream};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
-use kontiki_access::api_access::ApiAccess;
-use kontiki_admin::{
-    output::Output,
-    problems::{self, Problems},
-};
+use kontiki_access::{api_access::ApiAccess, output::Output};
+use kontiki_admin::problems::{self, Problems};
 use kontiki_host::text::{printable, terminal_json};
 use serde::Serialize;
 use serde_json::Value;

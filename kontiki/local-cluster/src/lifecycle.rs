@@ -11,8 +11,9 @@ use clap::{Args, Subcommand};
 use kontiki_access::{
     cluster::{Cluster, FolderArgs},
     clusters,
+    output::Output,
 };
-use kontiki_admin::{local_credentials::contexts, output::Output};
+use kontiki_admin::local_credentials::contexts;
 use kontiki_host::text::{align, printable};
 use serde_json::json;
 

@@ -12,14 +12,13 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
-use kontiki_access::admin::MasterDir;
+use kontiki_access::{admin::MasterDir, output::Output};
 use kontiki_access::{
     cluster::{Cluster, Host},
     clusters,
 };
 use kontiki_admin::{
     local_credentials,
-    output::Output,
     snapshot::{self, RestoreArgs},
     volume::lost_site,
 };
@@ -422,7 +421,7 @@ impl Up {
         rejoin::forget(&self.cluster)?;
         let address = ([127, 0, 0, 1], self.cluster.proxy_port).into();
         credential::ensure_proxy(&self.cluster.dir, address).await?;
-        local_credentials::hand_over(&self.cluster)?;
+        kontiki_access::cluster::hand_over(&self.cluster)?;
         say(&summary::greeting(&self.cluster, self.start.elapsed()));
         Ok(())
     }

@@ -48,6 +48,6 @@ pub use creation::{RangeChoice, choose_ranges};
 pub use creation::{check_pool, check_unchanged, describe, ensure_empty, save};
 pub use first_tokens::FIRST_MASTER_TOKEN_USES;
 pub use manifests::MANIFESTS_DIR;
-pub use rejoin::{Peers, other_apis, other_stores};
+pub use rejoin::{other_apis, other_stores};
 pub use scheduler_config::SchedulerConfig;
 pub use server::{own_master, run};

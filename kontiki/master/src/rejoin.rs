@@ -23,7 +23,10 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 use api::back_off::BackOff;
-use kontiki_access::etcd;
+use kontiki_access::{
+    etcd,
+    peers::{self, Peers},
+};
 use kontiki_host::files;
 use kontiki_pki::{
     Pair,
@@ -47,7 +50,6 @@ const SET_ASIDE: &str = "data.set-aside";
 /// With the former member's ID, the name of data that is set aside and has the file [`IN_DOUBT`].
 pub(crate) const DIVERGED: &str = "data.diverged-";
 pub(crate) const IN_DOUBT: &str = "writes-in-doubt.txt";
-const PEERS: &str = "peers.json";
 const STARTED: &str = "started";
 /// How often the addresses of the other masters are looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
@@ -76,24 +78,6 @@ impl From<RemovalReason> for Loss {
             RemovalReason::Succeeded(by) => Self::Succeeded(by),
             RemovalReason::Corrupt => Self::Differs,
         }
-    }
-}
-
-/// Where the other masters were last.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Peers {
-    /// URLs of their etcd ports.
-    pub stores: Vec<String>,
-    /// URLs of their API servers.
-    pub apis: Vec<String>,
-}
-
-impl Peers {
-    /// Reads them from a master's directory; empty if the file is missing or damaged.
-    pub fn load(dir: &Path) -> Self {
-        // Without the file there is nobody to ask, and that is said where somebody would be asked.
-        fs::read(dir.join(PEERS)).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
     }
 }
 
@@ -167,7 +151,7 @@ async fn keep_peers(dir: &Path, service: &JoinService) -> Result<()> {
         // Half of it is known while this master starts.
         let whole = !found.stores.is_empty() && !found.apis.is_empty();
         if whole && found != known {
-            match files::write_durably(&dir.join(PEERS), &serde_json::to_vec_pretty(&found)?, 0o600) {
+            match files::write_durably(&dir.join(peers::FILE), &serde_json::to_vec_pretty(&found)?, 0o600) {
                 Ok(()) => known = found,
                 Err(error) => tracing::warn!(error = format!("{error:#}"), "cannot save the other masters' addresses"),
             }

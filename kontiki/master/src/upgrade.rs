@@ -6,7 +6,9 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
-use kontiki_access::{api_access::ApiAccess, culprits::GroupReport, store_report::MemberReport, target::Target};
+use kontiki_access::{
+    api_access::ApiAccess, culprits::GroupReport, peers::Peers, store_report::MemberReport, target::Target,
+};
 use kontiki_pki::{Pair, identity::Master, records};
 use kontiki_upgrade::{
     follower::{self, Link},
@@ -19,7 +21,7 @@ use store::{Proposal, Store, etcdserverpb::RequestOp, mvccpb::KeyValue};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::{join::JoinService, rejoin::Peers};
+use crate::join::JoinService;
 
 pub(crate) mod routes;
 mod stored_objects;

@@ -12,16 +12,14 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 use client::Kubeconfig;
+use kontiki_access::proxy_cache;
 use kontiki_host::process::Process;
 use kontiki_host::runtime::block_on;
 use kontiki_pki::Pair;
 use serde_json::json;
 use tokio::{net::TcpStream, time::Instant};
 
-use crate::proxy::{
-    self, CredentialArgs,
-    portable::{self, Portable},
-};
+use crate::proxy::{self, CredentialArgs, portable::Portable};
 
 /// How long a proxy may take until it listens.
 const PROXY_START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -65,7 +63,7 @@ async fn of_portable(id: &str) -> Result<Pair> {
         found.access.addresses().await?;
         let mut command = proxy_command()?;
         command.arg(format!("--id={id}")).env("KUBECONFIG", std::env::join_paths(&found.files)?).current_dir("/");
-        let log = portable::cache_dir(id).map_or_else(|| "/dev/null".into(), |dir| dir.join("proxy.log"));
+        let log = proxy_cache::dir(id).map_or_else(|| "/dev/null".into(), |dir| dir.join("proxy.log"));
         start(command, &log, found.address).await?;
     }
     found.access.identity.context("the kubeconfig has no client certificate: get a new one with `kontiki kubeconfig`")

@@ -5,12 +5,12 @@ use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
 use anyhow::{Context as _, Result};
 use clap::Args;
 use client::{Kubeconfig, Masters, masters::Health};
-use kontiki_access::cluster::FolderArgs;
+use kontiki_access::{cluster::FolderArgs, proxy_cache};
 use kontiki_host::{process::Process, runtime::block_on, shutdown};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-pub mod portable;
+pub(crate) mod portable;
 
 use portable::Portable;
 
@@ -103,7 +103,7 @@ async fn follow_portable(id: &str, first: Portable, masters: &Masters) {
     let modified =
         || first.files.iter().map(|file| file.metadata().and_then(|it| it.modified()).ok()).collect::<Vec<_>>();
     let (mut misses, mut checked) = (0, None);
-    let mut remembered = portable::discovered_masters(id);
+    let mut remembered = proxy_cache::discovered_masters(id);
     while misses < MISSES_MAX {
         tokio::time::sleep(RELOAD_EVERY).await;
         let now = Some(modified());
@@ -118,7 +118,7 @@ async fn follow_portable(id: &str, first: Portable, masters: &Masters) {
         let ready: Vec<SocketAddr> = ready.map(|(address, _)| address).collect();
         // A master that is down is forgotten only when a new one appears: this machine may be the one that is offline.
         if ready.iter().any(|address| !remembered.contains(address)) {
-            portable::remember_masters(id, &ready);
+            proxy_cache::remember_masters(id, &ready);
             remembered = ready;
         }
     }

@@ -44,7 +44,7 @@ impl Plan {
             ensure!(!token.trim().is_empty(), "--token -: the standard input is empty; pipe the token into it");
             args.given.0.insert("token".to_owned(), vec![token.trim().to_owned()]);
         }
-        Self::with(args, Config::read(Path::new(kontiki_config::PATH))?)
+        Self::with(args, Config::read(Path::new(kontiki_host::config_file::PATH))?)
     }
 
     fn with(InstallArgs { service, given, key, .. }: InstallArgs, file: Option<(String, Config)>) -> Result<Self> {

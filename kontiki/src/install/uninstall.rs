@@ -40,8 +40,9 @@ const MASTER_KEY: &str = "master.key";
 pub(crate) async fn run(args: UninstallArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     let _lock = super::lock()?;
     let manager = Manager::of_this_machine()?;
-    let config =
-        lasting_only(Config::read(Path::new(kontiki_config::PATH))?.map(|(_, config)| config).unwrap_or_default());
+    let config = lasting_only(
+        Config::read(Path::new(kontiki_host::config_file::PATH))?.map(|(_, config)| config).unwrap_or_default(),
+    );
     let server: ServerArgs = config.args_of(Service::Server)?;
     let agent: AgentArgs = config.args_of(Service::Agent)?;
     let (is_master, node) = (server.dir.join("master.json").exists(), Node::load(&agent.dir)?);
@@ -91,7 +92,7 @@ pub(crate) async fn run(args: UninstallArgs, say: &mut dyn FnMut(&str)) -> Resul
         remove_data(Path::new(LOG_DIR), &[])?;
         remove_data(&super::restore::files_dir(), &[])?;
         files::remove_durably(Path::new(super::proxies::PATH))?;
-        files::remove_durably(Path::new(kontiki_config::PATH))?;
+        files::remove_durably(Path::new(kontiki_host::config_file::PATH))?;
     }
     remove_empty_dirs();
     say(&conclusion(is_master, node.is_some(), args.purge));

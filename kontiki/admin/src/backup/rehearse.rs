@@ -7,6 +7,10 @@ use std::{collections::BTreeSet, path::PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
+use kontiki_access::{
+    connection::{Connection, TargetArgs},
+    output::counted,
+};
 use kontiki_api::{
     activity::Activity,
     backup_rehearsal::{BackupRehearsal, BackupRehearsalSpec, BackupRehearsalStatus, Run, Trial},
@@ -23,13 +27,7 @@ use serde_json::json;
 use tokio::time::{sleep, timeout};
 
 use super::{POLL, SourceArgs, WRITE_TIMEOUT, own_master, report};
-use crate::{
-    cluster::Cluster,
-    connection::{Connection, TargetArgs},
-    master_dir::AdminArgs,
-    output::counted,
-    restore::Backup,
-};
+use crate::{cluster::Cluster, master_dir::AdminArgs, restore::Backup};
 
 #[derive(Args, Clone, Debug)]
 pub(super) struct RehearseArgs {

@@ -1,11 +1,11 @@
 //! Checks this machine as `kontiki install` does, and then runs a container on it.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::Result;
 use kontiki_agent::AgentArgs;
 use kontiki_config::{Config, Service};
-use kontiki_host::{flags, networks};
+use kontiki_host::networks;
 use kontiki_master::ServerArgs;
 use kontiki_pki::{
     identity::{Master, Node},
@@ -17,7 +17,7 @@ use super::Role;
 
 /// The flags that the services get from the configuration file.
 fn configured() -> Result<(ServerArgs, AgentArgs)> {
-    let path = std::env::var_os(flags::CONFIG_VARIABLE).map_or_else(|| kontiki_config::PATH.into(), PathBuf::from);
+    let path = kontiki_host::config_file::path();
     let config = Config::read(&path)?.map(|(_, config)| config).unwrap_or_default();
     Ok((config.args_of(Service::Server)?, config.args_of(Service::Agent)?))
 }

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
+use kontiki_access::output::counted;
 use kontiki_host::text::align;
 use kontiki_preflight::{Finding, Level};
 use serde::{Deserialize, Serialize};
 
-use crate::output::counted;
 use crate::problems::{
     hosts::or_ok,
     listed,

@@ -15,6 +15,7 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use jiff::{SignedDuration, Timestamp};
 use kontiki_access::{
     api_access::ApiAccess,
+    connection::{Connection, is_denied},
     culprits::{Culprit, GroupReport},
     routes::SETTINGS_PATH,
     store_report::{BEFORE_FIX, MemberReport, Role, StoreReport},
@@ -31,7 +32,6 @@ use tokio::{io::AsyncReadExt as _, net::TcpStream, time::timeout};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use super::hosts::{self, Host};
-use crate::connection::{Connection, is_denied};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// For a master that has failed another check, and may be dead.

@@ -8,7 +8,10 @@ use std::{
 use anyhow::{Context as _, Result};
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use jiff::Timestamp;
-use kontiki_access::culprits::{Culprit, causes};
+use kontiki_access::{
+    connection::without_stragglers,
+    culprits::{Culprit, causes},
+};
 use kontiki_preflight::Finding;
 use node_agent::network::impairment::{ImpairedPeer, Symptom};
 use serde::{Deserialize, de::DeserializeOwned};
@@ -19,7 +22,7 @@ use super::{
     hosts::{self, Host},
     listed,
 };
-use crate::{cluster::into_items, connection::without_stragglers};
+use crate::cluster::into_items;
 
 /// An agent's own tests take about 6 s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);

@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result};
 use apiserver::MemoryReport;
 use kontiki_access::{
     api_access::ApiAccess,
+    connection::{Connection, is_denied},
     culprits::{Culprit, GroupReport},
     store_report::{self, Role, StoreReport},
 };
@@ -14,10 +15,7 @@ use kontiki_upgrade::summary::Summary;
 use tokio_util::sync::CancellationToken;
 
 use super::{Problems, backups, encryption, hosts, masters, nodes, notices, upgrade};
-use crate::{
-    connection::{Connection, is_denied},
-    memory_budget,
-};
+use crate::memory_budget;
 
 /// The results of all checks, and what they have read.
 #[derive(Default)]

@@ -10,7 +10,7 @@ use api::view::{
     metadata,
 };
 use http::Method;
-use kontiki_access::api_access::Refusal;
+use kontiki_access::{api_access::Refusal, output::counted};
 use kontiki_api::{GROUP, volume_backup::annotation::RESTORED_FROM, volume_restore::VolumeRestore};
 use kontiki_host::text::printable;
 use kube::{Resource as _, ResourceExt as _};
@@ -25,7 +25,6 @@ use super::{
 };
 use crate::{
     cluster::{Cluster, has_code, refused},
-    output::counted,
     volume_objects::{Claim, annotation},
 };
 

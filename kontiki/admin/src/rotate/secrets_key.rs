@@ -5,12 +5,12 @@
 use anyhow::{Context as _, Result, ensure};
 use apiserver::{DATA_KEYS, Reencryption};
 use futures_util::future::try_join_all;
+use kontiki_access::output::counted;
 use kontiki_pki::records::{self, MasterStatus};
 use proto::etcdserverpb::RangeRequest;
 use tokio::time::{Instant, sleep};
 
 use super::{Admin, PAUSE, TIMEOUT, settle};
-use crate::output::counted;
 
 const SECRETS: &str = "/registry/secrets/";
 /// How many Secrets are read and rewritten at once.

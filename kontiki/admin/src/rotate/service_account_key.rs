@@ -10,6 +10,7 @@ use base64::{
     Engine as _,
     engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
 };
+use kontiki_access::output::counted;
 use kontiki_api::revocation;
 use kontiki_pki::{identity, keys::TokenRotation, pem_blocks};
 use rcgen::{KeyPair, PublicKeyData as _};
@@ -17,7 +18,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::{Admin, Api, advance, describe, ensure_unused, full_name, projections, settle};
-use crate::{output::counted, rotate::RetireArgs};
+use crate::rotate::RetireArgs;
 
 const OLD: &str = "the old service account key";
 /// An agent renews a token after four fifths of its lifetime, and after a day at the latest.

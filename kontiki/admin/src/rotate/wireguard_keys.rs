@@ -4,14 +4,16 @@ use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use kontiki_access::objects::Node;
+use kontiki_access::{
+    connection::{Connection, TargetArgs},
+    objects::Node,
+};
 use kontiki_api::node_network::KEY_GENERATION;
 use kontiki_host::flags::long_duration;
 use tokio::time::Instant;
 
 use crate::{
     cluster::Cluster,
-    connection::{Connection, TargetArgs},
     network,
     pod_traffic::{first, ready, shown},
 };

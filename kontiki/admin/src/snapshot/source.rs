@@ -8,12 +8,15 @@ use anyhow::{Context as _, Result};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, future::join_all, stream::BoxStream};
 use http_body_util::BodyExt as _;
-use kontiki_access::{api_access::ApiAccess, etcd, routes::SNAPSHOT_PATH};
+use kontiki_access::{
+    api_access::ApiAccess,
+    connection::{Connection, ask_masters},
+    etcd,
+    routes::SNAPSHOT_PATH,
+};
 use proto::etcdserverpb::SnapshotRequest;
 use store::SNAPSHOT_UP_TO_DATE;
 use tokio::time::timeout;
-
-use crate::connection::{Connection, ask_masters};
 
 /// A master that sends nothing for this long is given up for the next.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);

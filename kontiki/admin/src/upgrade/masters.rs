@@ -17,6 +17,7 @@ use http_body_util::{BodyExt as _, Empty, Full, StreamBody};
 use hyper::body::Frame;
 use kontiki_access::{
     api_access::{ApiAccess, Refusal},
+    connection::is_denied,
     routes::BACKUP_PATH,
 };
 use kontiki_upgrade::{
@@ -27,7 +28,7 @@ use kontiki_upgrade::{
 use tokio::{task::block_in_place, time::timeout};
 
 use super::package::Binary;
-use crate::{connection::is_denied, snapshot::folder_of};
+use crate::snapshot::folder_of;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30 * 60);

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::{Context as _, Result, bail};
 use jiff::Timestamp;
+use kontiki_access::{connection::is_denied, output::cell};
 use kontiki_host::text::{align, printable};
 use kontiki_upgrade::{
     plan::{Phase, ServiceState, Status},
@@ -13,7 +14,6 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use super::masters::Masters;
-use crate::{connection::is_denied, output::cell};
 
 const PAUSE: Duration = Duration::from_millis(250);
 /// Added to the plan's timeouts: a single master does not respond while it restarts.

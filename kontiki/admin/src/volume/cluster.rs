@@ -10,6 +10,7 @@ use api::view::{
 };
 use client::local_storage::{REPORT, status_in};
 use http::Method;
+use kontiki_access::connection::{Connection, TargetArgs};
 use kontiki_api::{
     local_storage::DRIVER,
     node_storage::{NodeStorage, NodeStorageStatus},
@@ -20,7 +21,6 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 pub(super) use crate::cluster::{Cluster, has_code};
-use crate::connection::{Connection, TargetArgs};
 use crate::volume_objects::{Claim, Volume, annotation, is_local};
 
 /// How often a command looks at what it waits for.

@@ -17,6 +17,7 @@ use client::{
     volume_backup::{GROUP, KIND},
 };
 use http::Method;
+use kontiki_access::output::counted;
 use kontiki_api::{
     local_storage::HOLD,
     repository::Repository,
@@ -31,7 +32,6 @@ use super::{
     cluster::{Cluster, Node, POLL, claim_path, claims_path, has_code, volume_path},
     inventory::is_lost,
 };
-use crate::output::counted;
 use crate::volume_objects::{Claim, Volume, annotation, claim_of, node_of};
 
 /// Added to the pods' own grace periods.

@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use api::{quantity::Quantity, view::View as _};
 use client::storage::size_text;
 use jiff::Timestamp;
+use kontiki_access::output::{List, cell};
 use kontiki_api::local_storage::{DRIVER, DeletedVolume, Form, POOL, SNAPSHOT_PREFIX, Stored, TYPE, largest_volume};
 use kontiki_host::text::{align, printable};
 use serde::Serialize;
@@ -16,7 +17,6 @@ use super::{
     catalog,
     cluster::{Cluster, Node, VOLUMES, has_code},
 };
-use crate::output::{List, cell};
 use crate::volume_objects::{Volume, capacity_of, claim_of, node_of};
 
 /// A directory has no size of its own.

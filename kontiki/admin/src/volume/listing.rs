@@ -5,6 +5,10 @@
 use anyhow::{Context as _, Result};
 use api::view::metadata;
 use clap::Args;
+use kontiki_access::{
+    connection::TargetArgs,
+    output::{List, OutputArgs},
+};
 use kontiki_api::{
     build,
     condition::Time,
@@ -21,10 +25,6 @@ use super::{
     catalog,
     cluster::{Cluster, claim_path, has_code},
     name,
-};
-use crate::{
-    connection::TargetArgs,
-    output::{List, OutputArgs},
 };
 
 #[derive(Args, Clone, Debug)]

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use api::view::{View as _, metadata};
 use jiff::Timestamp;
+use kontiki_access::output::List;
 use kontiki_api::local_storage::{DeletedVolume, TRASH};
 use kontiki_host::text::{align, printable};
 use serde::Serialize;
@@ -19,10 +20,7 @@ use super::{
     inventory::{exact_size, persistent_volume},
     name,
 };
-use crate::{
-    output::List,
-    volume_objects::{Claim, Volume},
-};
+use crate::volume_objects::{Claim, Volume};
 
 /// How long a command waits for a node to put a volume into its trash, or to take it out.
 pub(crate) const NODE_TIMEOUT: Duration = Duration::from_secs(120);

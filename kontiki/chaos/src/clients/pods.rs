@@ -9,8 +9,7 @@ use std::{
 };
 
 use api::view::View as _;
-use kontiki_access::cluster::Cluster;
-use kontiki_admin::output::counted;
+use kontiki_access::{cluster::Cluster, output::counted};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 

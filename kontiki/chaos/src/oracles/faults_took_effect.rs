@@ -1,6 +1,6 @@
 //! Every fault had an observable effect.
 
-use kontiki_admin::output::counted;
+use kontiki_access::output::counted;
 
 use super::{Evidence, some};
 

@@ -1,6 +1,6 @@
 //! The oracles of `--faults harmless`: the canaries lose nothing, except for what [`may_cause`] lists.
 
-use kontiki_admin::output::counted;
+use kontiki_access::output::counted;
 
 use super::{Check, Evidence, evidence::Injected, some};
 use crate::{

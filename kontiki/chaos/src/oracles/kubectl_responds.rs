@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use kontiki_admin::output::counted;
+use kontiki_access::output::counted;
 
 use super::{Evidence, some};
 use crate::faults::cuts::Group;

@@ -1,7 +1,7 @@
 //! A Service that is created during a cut takes connections from every worker before the cut is healed. When clients or nodes reach
 //! no master at all, it does so after healing.
 
-use kontiki_admin::output::counted;
+use kontiki_access::output::counted;
 
 use super::{Evidence, some};
 use crate::faults::cuts::Group;

@@ -2,7 +2,7 @@
 //!
 //! A user's workload may delete its pods or drain a node. With one, only the run's own pods are judged, and only in a run with cuts.
 
-use kontiki_admin::output::counted;
+use kontiki_access::output::counted;
 
 use super::{Evidence, some};
 use crate::clients::session::NAMESPACE;

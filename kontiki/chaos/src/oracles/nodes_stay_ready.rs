@@ -1,7 +1,7 @@
 //! Every node stays Ready: no partition outlasts the node grace period, and agent restarts and clock faults must not
 //! affect readiness. Only a host that a fault may keep away for longer is merely Ready again in the end.
 
-use kontiki_admin::output::counted;
+use kontiki_access::output::counted;
 
 use super::{Evidence, some};
 use crate::faults::{BY_VICTIM, harmless::LONG_CUT, no_quorum::Second, schedule::Planned};

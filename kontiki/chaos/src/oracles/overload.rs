@@ -1,6 +1,6 @@
 //! The promises that hold while one tenant overloads the masters.
 
-use kontiki_admin::output::counted;
+use kontiki_access::output::counted;
 
 use super::{Evidence, evidence::Overloaded, some};
 

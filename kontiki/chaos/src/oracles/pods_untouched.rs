@@ -1,7 +1,7 @@
 //! Running pods keep their containers, since no fault lasts long enough for an eviction. Pods of a worker that lost
 //! power restart when it returns.
 
-use kontiki_admin::output::counted;
+use kontiki_access::output::counted;
 
 use super::{Evidence, evidence::rebooted, some};
 

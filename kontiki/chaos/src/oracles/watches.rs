@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use kontiki_admin::output::counted;
+use kontiki_access::output::counted;
 
 use super::{Evidence, some};
 use crate::clients::watchers::{Event, Heard};

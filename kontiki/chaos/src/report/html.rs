@@ -1,6 +1,6 @@
 //! The HTML report: one self-contained file without scripts.
 
-use kontiki_admin::output::counted;
+use kontiki_access::output::counted;
 
 use super::{Report, escape, gaps, shown, style, tables, thousands, timeline, verdict, word};
 use crate::faults::abridged;

@@ -1,6 +1,6 @@
 //! What the terminal shows in the end: the checks, the faults, the broken promises, and the verdict.
 
-use kontiki_admin::output::counted;
+use kontiki_access::output::counted;
 use kontiki_host::text::printable;
 
 use super::{Report, columns, tables, thousands, word};

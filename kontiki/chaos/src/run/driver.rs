@@ -10,8 +10,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 use futures_util::future::{OptionFuture, join_all};
-use kontiki_access::cluster::Cluster;
-use kontiki_admin::output::Output;
+use kontiki_access::{cluster::Cluster, output::Output};
 use kontiki_host::shutdown;
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};

@@ -6,8 +6,8 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use kontiki_access::{
     cluster::{Cluster, Host},
     etcd::Access,
+    output::Output,
 };
-use kontiki_admin::output::Output;
 use serde_json::json;
 use tokio::time::Instant;
 

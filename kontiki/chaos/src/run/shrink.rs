@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use anyhow::{Context as _, Result, ensure};
-use kontiki_admin::output::counted;
+use kontiki_access::output::counted;
 use kontiki_host::shutdown;
 
 use super::{execute, plan::Plan, start_from};

@@ -1,6 +1,6 @@
 //! One link in a chain of causes, and the names of all causes.
 
-pub(super) use kontiki_admin::output::counted as count;
+pub(super) use kontiki_access::output::counted as count;
 use serde::{Serialize, Serializer};
 use serde_json::json;
 

@@ -74,7 +74,7 @@ pub struct UpArgs {
     pub(crate) publish: Vec<String>,
     /// With json, one document describes the cluster, and all else goes to standard error
     #[arg(short, long, value_enum, default_value_t)]
-    pub(crate) output: kontiki_admin::output::Output,
+    pub(crate) output: kontiki_access::output::Output,
     /// Run the hosts' DNS relay; `kontiki up` starts it
     #[arg(long, hide = true)]
     pub(crate) run_gateway: bool,

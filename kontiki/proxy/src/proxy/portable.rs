@@ -15,15 +15,10 @@ use anyhow::{Context as _, Result, bail};
 use kontiki_access::{
     api_access::ApiAccess,
     kubeconfig::{self, Merged},
+    proxy_cache,
 };
-use kontiki_host::files;
-use serde::{Serialize, de::DeserializeOwned};
 
 use super::socket_address;
-
-/// In the cache directory: where the file was last found, and the masters that were last known.
-const FILES: &str = "files.json";
-const MASTERS: &str = "masters.json";
 
 /// A kubeconfig with an ID, as read.
 pub(crate) struct Portable {
@@ -43,11 +38,11 @@ impl Portable {
             kubeconfig_flag(&caller).map(|path| vec![path]),
             kubeconfig::from_environment(),
             kubeconfig::in_home().map(|path| vec![path]),
-            recall(id, FILES),
+            proxy_cache::last_files(id),
         ];
         for files in candidates.into_iter().flatten() {
             if let Some(found) = Self::read(id, &files)? {
-                remember(id, FILES, &found.files);
+                proxy_cache::remember_files(id, &found.files);
                 return Ok(found);
             }
         }
@@ -71,36 +66,7 @@ impl Portable {
 
     /// The masters in the file, and those that an earlier proxy discovered.
     pub(crate) async fn masters(&self) -> Result<Vec<SocketAddr>> {
-        Ok([self.access.addresses().await?, discovered_masters(&self.id)].concat())
-    }
-}
-
-/// The masters that the proxy with this ID last discovered.
-pub fn discovered_masters(id: &str) -> Vec<SocketAddr> {
-    recall(id, MASTERS).unwrap_or_default()
-}
-
-pub(super) fn remember_masters(id: &str, masters: &[SocketAddr]) {
-    remember(id, MASTERS, &masters);
-}
-
-/// The directory for the proxy's log and what it remembers. Everything works without one.
-pub(crate) fn cache_dir(id: &str) -> Option<PathBuf> {
-    let given = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|dir| dir.is_absolute());
-    let dir = given.or_else(|| Some(std::env::home_dir()?.join(".cache")))?.join("kontiki").join(id);
-    files::private_folder(&dir).is_ok().then_some(dir)
-}
-
-fn recall<T: DeserializeOwned>(id: &str, name: &str) -> Option<T> {
-    files::read_json(&cache_dir(id)?.join(name)).ok()?
-}
-
-fn remember(id: &str, name: &str, value: &impl Serialize) {
-    if let (Some(dir), Ok(json)) = (cache_dir(id), serde_json::to_vec(value))
-        && fs::read(dir.join(name)).ok().as_ref() != Some(&json)
-        && let Err(error) = files::write_durably(&dir.join(name), &json, 0o600)
-    {
-        tracing::warn!(error = format!("{error:#}"), "cannot write to the cache");
+        Ok([self.access.addresses().await?, proxy_cache::discovered_masters(&self.id)].concat())
     }
 }
 

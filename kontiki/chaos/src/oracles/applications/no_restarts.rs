@@ -1,6 +1,6 @@
 //! A container of the applications ends only if the run hits it or its worker; not when an agent or the masters return.
 
-use kontiki_admin::output::counted;
+use kontiki_access::output::counted;
 
 use super::NOT_CHECKED;
 use crate::oracles::{Evidence, evidence::Injected, some};

@@ -1,6 +1,6 @@
 //! After each second fault, the worker and all clients are served again before any master returns.
 
-use kontiki_admin::output::counted;
+use kontiki_access::output::counted;
 
 use super::NOT_CHECKED;
 use crate::oracles::{Evidence, some};

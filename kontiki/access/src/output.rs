@@ -18,7 +18,7 @@ pub enum Output {
 
 /// The flag `-o` of the commands that list.
 #[derive(Args, Clone, Copy, Debug)]
-pub(crate) struct OutputArgs {
+pub struct OutputArgs {
     /// The output format
     #[arg(short, long, value_enum, default_value_t)]
     output: Output,
@@ -26,7 +26,7 @@ pub(crate) struct OutputArgs {
 
 impl OutputArgs {
     /// What to print for a report. Both forms come from the one value, so they cannot differ in what they list.
-    pub(crate) fn render<T: Serialize>(self, report: &T, table: impl FnOnce(&T) -> String) -> Result<String> {
+    pub fn render<T: Serialize>(self, report: &T, table: impl FnOnce(&T) -> String) -> Result<String> {
         match self.output {
             Output::Table => Ok(table(report).trim_end().to_owned()),
             Output::Json => Ok(kontiki_host::text::terminal_json(report)?),
@@ -36,12 +36,13 @@ impl OutputArgs {
 
 /// A list. It is an object in JSON, so that it can get further fields.
 #[derive(Serialize)]
-pub(crate) struct List<T> {
-    pub(crate) items: Vec<T>,
+pub struct List<T> {
+    /// What is listed.
+    pub items: Vec<T>,
 }
 
 /// A table's cell for a value that may be absent.
-pub(crate) fn cell(value: Option<impl ToString>) -> String {
+pub fn cell(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
@@ -57,7 +58,7 @@ pub fn counted(number: impl ToString, noun: &str) -> String {
 }
 
 /// For commands that print a key. A shell creates the file of `> admin.yaml` readable by everybody.
-pub(crate) fn keep_private() {
+pub fn keep_private() {
     let output = std::io::stdout();
     if rustix::fs::fstat(&output).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile) {
         // Some file systems have no modes.

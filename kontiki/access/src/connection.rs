@@ -11,24 +11,25 @@ use clap::Args;
 use futures_util::{Stream, StreamExt as _, future::join_all, stream::FuturesUnordered};
 use http::StatusCode;
 use k8s_openapi::apimachinery::pkg::version::Info;
-use kontiki_access::{
+use kontiki_host::config_file;
+use kontiki_pki::{Pair, identity::Master};
+
+use crate::{
     api_access::{ApiAccess, Refusal},
     cluster::Cluster,
     culprits::GroupReport,
     etcd,
     kubeconfig::{self, Merged},
+    peers::Peers,
+    proxy_cache,
     routes::STATUS_PATH,
     store_report::{MemberReport, Role, StoreReport},
     target::Target,
 };
-use kontiki_master::Peers;
-use kontiki_pki::{Pair, identity::Master};
-use kontiki_proxy::proxy::portable;
-
-use crate::master_dir;
 
 const NOT_KONTIKI: &str = "the context is not for a Kontiki cluster: choose another with --context or --kubeconfig, or \
                            start a cluster with `kontiki up`";
+const SERVER_DIR: &str = "/var/lib/kontiki/server";
 const LOCAL_DIR: &str = ".kontiki";
 /// How long a machine that may be sick is waited for, once the others have responded.
 const GRACE: Duration = Duration::from_secs(1);
@@ -37,7 +38,7 @@ const GRACE: Duration = Duration::from_secs(1);
 #[derive(Args, Clone, Debug, Default)]
 pub struct TargetArgs {
     /// A local cluster's or a master's directory [default: $KUBECONFIG, .kontiki, /var/lib/kontiki/server or ~/.kube/config]
-    #[arg(long, env = "KONTIKI_DIR", value_parser = kontiki_access::clusters::dir_parser())]
+    #[arg(long, env = "KONTIKI_DIR", value_parser = crate::clusters::dir_parser())]
     pub dir: Option<PathBuf>,
     /// Reach the cluster through this kubeconfig
     #[arg(long, value_name = "FILE")]
@@ -50,7 +51,7 @@ pub struct TargetArgs {
 /// Neither the flags nor the defaults lead to a Kontiki cluster.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct NoCluster(String);
+pub struct NoCluster(String);
 
 /// One cluster, and the credentials for it.
 pub enum Connection {
@@ -94,7 +95,7 @@ impl Connection {
             }
         }
         let has_variable = first_error.is_some();
-        let server = master_dir::server_dir();
+        let server = server_dir();
         for dir in [Path::new(LOCAL_DIR), &server] {
             match Self::of_directory(dir) {
                 Ok(Some(found)) => return Ok(found),
@@ -134,7 +135,7 @@ impl Connection {
             ensure!(merged.is_kontiki(context)?, NoCluster(NOT_KONTIKI.to_owned()));
             let mut access = merged.access(context)?;
             access.check_expiry()?;
-            let discovered = merged.id(context).map(portable::discovered_masters).unwrap_or_default();
+            let discovered = merged.id(context).map(proxy_cache::discovered_masters).unwrap_or_default();
             access.servers.extend(discovered.iter().map(|address| format!("https://{address}")));
             anyhow::Ok(access)
         };
@@ -157,7 +158,7 @@ impl Connection {
     }
 
     /// The state of every member. This needs no quorum.
-    pub(crate) async fn store_report(&self) -> Result<GroupReport> {
+    pub async fn store_report(&self) -> Result<GroupReport> {
         let access = match self {
             Self::Local(_, target) => return GroupReport::gather(target).await,
             Self::Master(dir, _, own) => {
@@ -189,6 +190,12 @@ impl Connection {
     }
 }
 
+/// The directory of this machine's master: by the environment, by the configuration file, or the default.
+pub fn server_dir() -> PathBuf {
+    let configured = || config_file::directory(&config_file::path(), "server-dir");
+    std::env::var_os("KONTIKI_SERVER_DIR").map(PathBuf::from).or_else(configured).unwrap_or_else(|| SERVER_DIR.into())
+}
+
 fn not_found(dirs: &str) -> String {
     format!(
         "there is no cluster and no master in {dirs}: start one with `kontiki up`, name its directory with --dir, or give \
@@ -203,7 +210,7 @@ fn in_contact(report: &GroupReport) -> (usize, usize) {
 }
 
 /// The report of each master. One that hangs is left out once another has reported a quorum.
-pub(crate) async fn ask_masters(access: &ApiAccess) -> Result<Vec<(SocketAddr, Result<GroupReport>)>> {
+pub async fn ask_masters(access: &ApiAccess) -> Result<Vec<(SocketAddr, Result<GroupReport>)>> {
     let ask = |address| async move { (address, access.get_json::<GroupReport>(address, STATUS_PATH).await) };
     let requests = FuturesUnordered::from_iter(access.addresses().await?.into_iter().map(ask));
     let has_quorum = |report: &GroupReport| in_contact(report).1 > report.store.voters() / 2;
@@ -211,7 +218,7 @@ pub(crate) async fn ask_masters(access: &ApiAccess) -> Result<Vec<(SocketAddr, R
 }
 
 /// Collects replies until `GRACE` after the first that is enough, and sorts them by who was asked.
-pub(crate) async fn without_stragglers<K: Ord + Copy, T>(
+pub async fn without_stragglers<K: Ord + Copy, T>(
     mut replies: impl Stream<Item = (K, T)> + Unpin,
     mut is_enough: impl FnMut(&(K, T)) -> bool,
 ) -> Vec<(K, T)> {
@@ -232,13 +239,13 @@ fn is_too_old(error: &anyhow::Error) -> bool {
 }
 
 /// Whether a master refused the credentials, as every other would.
-pub(crate) fn is_denied(error: &anyhow::Error) -> bool {
+pub fn is_denied(error: &anyhow::Error) -> bool {
     let code = error.downcast_ref::<Refusal>().map(|refusal| refusal.code);
     matches!(code, Some(StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN))
 }
 
 /// The failure of one master, as text.
-pub(crate) fn describe_failure(error: &anyhow::Error) -> String {
+pub fn describe_failure(error: &anyhow::Error) -> String {
     match is_too_old(error) {
         true => "too old for this; upgrade it, or run the command on that master".to_owned(),
         false => format!("{error:#}"),
@@ -264,7 +271,7 @@ async fn versions_only(access: &ApiAccess, addresses: Vec<SocketAddr>) -> StoreR
 }
 
 /// `0.1.0` of `v1.37.0+kontiki.0.1.0`; any other version as it is.
-pub(crate) fn kontiki_version(version: &str) -> &str {
+pub fn kontiki_version(version: &str) -> &str {
     version.split_once("+kontiki.").map_or(version, |(_, own)| own)
 }
 
