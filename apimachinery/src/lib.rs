@@ -26,7 +26,7 @@ pub mod size;
 pub mod storage_tasks;
 pub mod stored;
 pub mod structural;
-mod text;
+pub mod text;
 pub mod time;
 pub mod validation;
 pub mod view;

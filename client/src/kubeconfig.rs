@@ -14,6 +14,8 @@ use serde_json::Value;
 
 use crate::masters::SERVER_NAME;
 
+const FILE_MIB_MAX: u64 = 16;
+
 /// Why a kubeconfig could not be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -260,11 +262,8 @@ impl Kubeconfig {
 
     /// Reads a file.
     pub fn read(path: &Path) -> Result<Self, Error> {
-        let text = std::fs::read_to_string(path).map_err(|source| Error::Io {
-            path: path.to_owned(),
-            verb: "read",
-            source,
-        })?;
+        let text = std::fs::File::open(path).and_then(|file| apimachinery::text::read(file, FILE_MIB_MAX));
+        let text = text.map_err(|source| Error::Io { path: path.to_owned(), verb: "read", source })?;
         let syntax = |reason: String| Error::Syntax { path: path.to_owned(), reason };
         let parsed = client_base::kubeconfig::parse(&text).map_err(|error| syntax(error.to_string()))?;
         let fields = serde_json::to_value(parsed).map_err(|error| syntax(error.to_string()))?;

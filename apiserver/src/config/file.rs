@@ -2,7 +2,6 @@
 
 use std::{
     fs::File,
-    io::Read as _,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -11,7 +10,7 @@ use api::view::{Unstructured, View as _};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-const MAX_BYTES: usize = 1 << 20;
+const FILE_MIB_MAX: u64 = 1;
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why a configuration cannot be used.
@@ -26,13 +25,8 @@ impl ConfigError {
 }
 
 pub(crate) fn read(path: &Path) -> Result<String, String> {
-    let mut text = String::new();
-    let read = File::open(path).and_then(|file| file.take(MAX_BYTES as u64 + 1).read_to_string(&mut text));
-    match read {
-        Ok(size) if size > MAX_BYTES => Err("the file is larger than 1 MiB".to_owned()),
-        Ok(_) => Ok(text),
-        Err(error) => Err(format!("cannot read the file: {error}")),
-    }
+    let text = File::open(path).and_then(|file| apimachinery::text::read(file, FILE_MIB_MAX));
+    text.map_err(|error| format!("cannot read the file: {error}"))
 }
 
 /// Reads YAML or JSON of this kind, in one of these API versions. A `null` counts as absent.

@@ -40,34 +40,19 @@ pub struct Object {
 
 /// The file's text, and all of its objects or its first error.
 pub(super) fn read(bytes: &[u8]) -> (String, Result<Vec<Object>, Error>) {
-    let decoded = match bytes {
-        [0xff, 0xfe, ..] | [1..=0xff, 0, ..] => utf16(bytes, u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, 1..=0xff, ..] => utf16(bytes, u16::from_be_bytes),
-        _ => String::from_utf8(bytes.to_vec()).map_err(|_| String::from_utf8_lossy(bytes).into_owned()),
-    };
-    match decoded {
+    match apimachinery::text::decode(bytes) {
         Ok(text) => {
             // Files that were joined have a byte order mark at each seam.
             let text = text.replace("\r\n", "\n").replace('\r', "\n").replace("\n\u{feff}", "\n");
-            let objects = objects(text.trim_start_matches('\u{feff}'));
+            let objects = objects(&text);
             (text, objects)
         }
-        Err(text) => {
-            let line = line_at(&text, text.find(char::REPLACEMENT_CHARACTER).unwrap_or(text.len()));
-            (text, Err((line, "this is neither UTF-8 nor UTF-16: save the file as UTF-8".to_owned())))
+        Err(error) => {
+            // The objects that a broken file names are not pruned. Names are ASCII, so this finds them in any encoding.
+            let ascii = bytes.iter().copied().filter(u8::is_ascii_graphic).map(char::from).collect();
+            (ascii, Err((error.line, error.to_string())))
         }
     }
-}
-
-/// The error has as much as can be decoded.
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
-    String::from_utf16(&units).ok().filter(|_| rest.is_empty()).ok_or_else(|| String::from_utf16_lossy(&units))
-}
-
-fn line_at(text: &str, offset: usize) -> usize {
-    1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count()
 }
 
 fn objects(text: &str) -> Result<Vec<Object>, Error> {

@@ -29,10 +29,9 @@ fn files_as_people_save_them_give_the_same_objects() {
     let expected = json(TWO.as_bytes());
     assert!(expected.len() == 2 && expected[0].contains(r#""grüße\n--- kept\n""#), "{expected:?}");
     let (windows, items) = (format!("\u{feff}{}", TWO.replace('\n', "\r\n")), expected.join(",\n\t"));
-    let variants: [Vec<u8>; 13] = [
+    let variants: [Vec<u8>; 12] = [
         windows.encode_utf16().flat_map(u16::to_le_bytes).collect(),
         windows.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-        TWO.encode_utf16().flat_map(u16::to_le_bytes).collect(),
         windows.into(),
         TWO.replace('\n', "\r").into(),
         TWO.trim_end().into(),
@@ -71,6 +70,13 @@ fn an_error_has_the_line_of_the_file_and_none_of_its_text() {
         let found = error(&bytes);
         assert!(found.0 == line && found.1.contains(text), "{text}: {found:?}");
     }
+}
+
+#[test]
+fn a_file_in_an_unknown_encoding_is_refused_and_still_names_its_objects() {
+    let unmarked: Vec<u8> = TWO.replace("name: b", "name: shop").encode_utf16().flat_map(u16::to_be_bytes).collect();
+    let (text, objects) = documents::read(&unmarked);
+    assert!(objects.is_err() && text.contains("shop"), "{text}");
 }
 
 async fn names(directory: &mut Directory) -> Vec<String> {

@@ -43,7 +43,8 @@ pub(crate) const MANIFESTS: Parser = Parser {
     seeds: || {
         let yaml = "# a\r\n---\napiVersion: v1\nkind: Secret\nmetadata: {name: a, uid: b}\nstringData:\n  c: d\n...\n";
         let list = r#"{"apiVersion":"v1","kind":"PodList","items":[{"metadata":{"name":"a","namespace":"b"}}]} null"#;
-        vec![yaml.into(), list.into(), yaml.encode_utf16().flat_map(u16::to_le_bytes).collect()]
+        let utf16 = format!("\u{feff}{yaml}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        vec![yaml.into(), list.into(), utf16]
     },
 };
 

@@ -123,7 +123,7 @@ impl Document {
 pub fn split(text: &str) -> Vec<Document> {
     let mut documents = Vec::new();
     let mut current = Document::default();
-    for (index, mut line) in text.trim_start_matches('\u{feff}').split_inclusive('\n').enumerate() {
+    for (index, mut line) in text.split_inclusive('\n').enumerate() {
         let rest = line.strip_prefix("---").or_else(|| line.strip_prefix("..."));
         if let Some(rest) = rest.filter(|rest| rest.chars().next().is_none_or(char::is_whitespace)) {
             documents.push(std::mem::replace(&mut current, Document { first_line: index, ..Document::default() }));

@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, HashMap},
     fs::{self, File},
-    io::{self, Read},
+    io,
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     process::{ExitStatus, Stdio},
@@ -31,6 +31,7 @@ const PLUGIN_GROUP: &str = "credentialprovider.kubelet.k8s.io";
 const VERSIONS: [&str; 3] = ["v1", "v1beta1", "v1alpha1"];
 /// Of a configuration file, and of each output stream of a plugin.
 const BYTES_MAX: u64 = 1024 * 1024;
+const CONFIG_MIB_MAX: u64 = 1;
 /// Characters of a failed plugin's standard error that are logged.
 const LOGGED_MAX: usize = 2000;
 /// The kubelet's; here it includes the wait for a turn.
@@ -161,11 +162,8 @@ fn files(config: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 fn read(file: &Path) -> Result<Vec<Entry>, String> {
-    let mut text = String::new();
-    let read = File::open(file).and_then(|file| file.take(BYTES_MAX + 1).read_to_string(&mut text));
-    if read.map_err(|error| error.to_string())? as u64 > BYTES_MAX {
-        return Err(format!("is longer than {BYTES_MAX} bytes"));
-    }
+    let text = File::open(file).and_then(|file| apimachinery::text::read(file, CONFIG_MIB_MAX));
+    let text = text.map_err(|error| error.to_string())?;
     let document: Document = yaml::file::read(&text).map_err(|error| error.to_string())?;
     if document.kind != "CredentialProviderConfig" || !is_version_of(CONFIG_GROUP, &document.api_version) {
         return Err(format!("needs kind: CredentialProviderConfig and apiVersion: {CONFIG_GROUP}/v1"));

@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     fs::File,
-    io::{self, Read},
+    io,
     path::{Path, PathBuf},
 };
 
@@ -16,7 +16,7 @@ use serde::Deserialize;
 
 use super::tls::Tls;
 
-const FILE_MAX: u64 = 1024 * 1024;
+const FILE_MIB_MAX: u64 = 1;
 const ANY: &str = "*";
 
 /// How the agent proves who it is to a registry.
@@ -104,14 +104,13 @@ impl Registries {
     /// Reads the file; one that is missing and not `required` configures nothing. Errors never quote credentials.
     pub(super) fn read(path: &Path, required: bool) -> Result<Self, String> {
         let read = || {
-            let (path, mut text) = (path.canonicalize()?, String::new());
-            File::open(&path)?.take(FILE_MAX + 1).read_to_string(&mut text)?;
+            let path = path.canonicalize()?;
+            let text = apimachinery::text::read(File::open(&path)?, FILE_MIB_MAX)?;
             Ok::<_, io::Error>((path, text))
         };
         let parsed = match read() {
             Err(error) if error.kind() == io::ErrorKind::NotFound && !required => Ok(Self::default()),
             Err(error) => Err(format!("cannot be read: {error}")),
-            Ok((_, text)) if text.len() as u64 > FILE_MAX => Err(format!("is longer than {FILE_MAX} bytes")),
             Ok((real, text)) => Self::parse(&text, real.parent().unwrap_or(&real)),
         };
         parsed.map_err(|message| format!("registry configuration {}: {message}", path.display()))

@@ -13,6 +13,8 @@ use serde::Deserialize;
 
 use super::{ContainerOptions, ContainerSpec, Device, Hook, Mount, Propagation};
 
+const FILE_MIB_MAX: u64 = 10;
+
 /// Where specifications are. A device in a later directory replaces that in an earlier one.
 pub const DIRECTORIES: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
 /// The annotations that list CDI devices begin with this.
@@ -276,11 +278,11 @@ fn read_all(directory: &Path, problems: &mut Vec<String>) -> Vec<Specification> 
 }
 
 fn read(file: &Path, is_json: bool) -> Result<Specification, String> {
-    let text = linux::files::read_configuration(file).map_err(|error| error.to_string())?;
-    let text = text.trim_start_matches('\u{feff}');
+    let text = fs::File::open(file).and_then(|file| apimachinery::text::read(file, FILE_MIB_MAX));
+    let text = text.map_err(|error| error.to_string())?;
     match is_json {
-        true => serde_json::from_str(text).map_err(|error| error.to_string()),
-        false => yaml::file::read(text).map_err(|error| error.to_string()),
+        true => serde_json::from_str(&text).map_err(|error| error.to_string()),
+        false => yaml::file::read(&text).map_err(|error| error.to_string()),
     }
 }
 
