@@ -1,7 +1,7 @@
 //! The kubeconfigs that Kontiki writes for its own clusters.
 //!
 //! [`Kubeconfig::for_cluster`] lays one out, and [`Kubeconfig::write`] stores it whole or not at all. [`Kubeconfig::read`] parses a
-//! file with kube's parser and keeps only the fields that Kontiki writes, so it assumes inline credentials and suits no file of
+//! file with the shared parser and keeps only the fields that Kontiki writes, so it assumes inline credentials and suits no file of
 //! another program. No error quotes a credential.
 
 use std::io::Write;
@@ -374,7 +374,7 @@ mod tests {
         assert_eq!(read(edited).unwrap().users[0].user.exec.as_ref().unwrap().command, "b");
         for (text, expected) in [
             ("clusters: [{name: c, cluster: {}}]", "clusters[0].cluster: missing field `server`"),
-            ("users: [{name: u, user: {token: [secret]}}]", "token must be a string"),
+            ("users: [{name: u, user: {token: [secret]}}]", "token: it must be text"),
         ] {
             let error = read(text).unwrap_err().to_string();
             assert!(error.contains(expected) && !error.contains("secret"), "{error}");

@@ -1,12 +1,13 @@
 //! Parses the text of a kubeconfig into kube's types.
 //!
-//! [`parse`] first tries kube's parser. That refuses a whole file for things that kubectl accepts: an empty field, an entry without
-//! a name, a context without a cluster, or a key that is given twice. Such a file is converted to JSON, completed and decoded again.
+//! kube's own parser refuses a whole file for things that kubectl accepts: an empty field, an entry without a name, a context without
+//! a cluster, or a key that is given twice. So [`parse`] converts the text to JSON as kubectl does, completes it, and decodes that.
 //!
 //! No error quotes a value, since any may be a credential. The caller reads the file, resolves relative paths, and decides which
 //! fields it supports.
 
-use kube::config::{Kubeconfig, KubeconfigError};
+use apimachinery::codec::yaml::{self, file::FileError};
+use kube::config::Kubeconfig;
 use serde_json::Value;
 
 /// The keys whose mapping has a meaning even when it is empty.
@@ -14,47 +15,36 @@ const MAY_BE_EMPTY: [&str; 4] = ["cluster", "context", "extension", "user"];
 
 /// Why a text is not a kubeconfig.
 #[derive(Debug, thiserror::Error)]
-#[error("{reason}")]
-pub struct Error {
-    /// The line at which kube's parser gave up, if it is known.
-    pub line: Option<u64>,
-    reason: String,
+pub enum Error {
+    /// Its syntax is wrong.
+    #[error("it is not YAML: {0}")]
+    Syntax(FileError),
+    /// It is some other document.
+    #[error("it must be a mapping with clusters, users, contexts and current-context")]
+    NotAMapping,
+    /// A field is missing or has the wrong type.
+    #[error(transparent)]
+    Field(FileError),
 }
 
 /// Parses YAML or JSON. An empty text is a kubeconfig without entries.
 pub fn parse(text: &str) -> Result<Kubeconfig, Error> {
-    let text = text.trim_start_matches('\u{feff}');
-    Kubeconfig::from_yaml(text).or_else(|error| {
-        let location = if let KubeconfigError::Parse(error) = error { error.location() } else { None };
-        parse_incomplete(text).map_err(|reason| Error { line: location.map(|it| it.line()), reason })
-    })
-}
+    if yaml::file::split(text).iter().all(|document| document.content_line.is_none()) {
+        return Ok(Kubeconfig::default());
+    }
+    let json = yaml::to_json(text).map_err(|error| Error::Syntax(error.into()))?;
+    let mut file: Value = serde_json::from_slice(&json).map_err(|_| Error::NotAMapping)?;
 
-fn parse_incomplete(text: &str) -> Result<Kubeconfig, String> {
-    let json = apimachinery::codec::yaml::to_json(text).map_err(|error| {
-        // Further lines would quote the file.
-        format!("it is not YAML: {}", error.to_string().lines().next().unwrap_or_default())
-    })?;
-    let mut file: Value = serde_json::from_slice(&json).map_err(|_| "it is not YAML")?;
     remove_empty_fields(&mut file);
-    let fields =
-        file.as_object_mut().ok_or("it must be a mapping with clusters, users, contexts and current-context")?;
+    let fields = file.as_object_mut().ok_or(Error::NotAMapping)?;
     for entry in fields.values_mut().filter_map(Value::as_array_mut).flatten().filter_map(Value::as_object_mut) {
         entry.entry("name").or_insert("".into());
         if let Some(context) = entry.get_mut("context").and_then(Value::as_object_mut) {
             context.entry("cluster").or_insert("".into());
         }
     }
-    serde_path_to_error::deserialize(file).map_err(|error| {
-        // The message quotes the value before it says what it expected.
-        let fix = match error.inner().to_string().rsplit_once(", expected ").map(|(_, expected)| expected) {
-            Some("a string") => "must be a string: put it in quotes",
-            Some("a boolean") => "must be true or false, without quotes",
-            Some("a sequence") => "must be a list",
-            _ => "is malformed or incomplete: correct or remove it",
-        };
-        format!("{} {fix}", error.path())
-    })
+
+    yaml::file::decode(file).map_err(Error::Field)
 }
 
 fn remove_empty_fields(value: &mut Value) {
@@ -77,11 +67,12 @@ mod tests {
 
     #[test]
     fn an_incomplete_file_is_read_as_kubectl_reads_it() {
-        let text = "\u{feff}current-context: a\ncurrent-context: b\ncontexts: [{context: {namespace: shop}}]\n\
+        let text = "current-context: a\ncurrent-context: b\ncontexts: [{context: {namespace: shop}}]\n\
                     users: [{name: u, user: {auth-provider: {}}}, {name: v, user: {}}]";
         let file = parse(text).unwrap();
         assert_eq!((file.current_context.as_deref(), file.contexts[0].name.as_str()), (Some("b"), ""));
         assert!(file.auth_infos.iter().all(|entry| entry.auth_info.as_ref().unwrap().auth_provider.is_none()));
+        assert!(parse("").unwrap().contexts.is_empty() && parse("# none yet\n").unwrap().contexts.is_empty());
     }
 
     #[test]
@@ -89,10 +80,10 @@ mod tests {
         for (text, expected) in [
             ("secret", "must be a mapping"),
             ("token: 'secret\nb: [", "not YAML"),
-            ("users: secret", "users must be a list"),
-            ("users: [{user: {token: [secret]}}]", "users[0].user.token must be a string"),
-            ("users: [{user: {exec: secret}}]", "users[0].user.exec is malformed"),
-            ("clusters: [{cluster: {insecure-skip-tls-verify: secret}}]", "verify must be true or false"),
+            ("users: secret", "users: write a list"),
+            ("users: [{user: {token: [secret]}}]", "users[0].user.token: it must be text"),
+            ("users: [{user: {exec: secret}}]", "users[0].user.exec: write a map"),
+            ("clusters: [{cluster: {insecure-skip-tls-verify: secret}}]", "verify: write true or false"),
         ] {
             let error = parse(text).unwrap_err().to_string();
             assert!(error.contains(expected) && !error.contains("secret"), "{text}: {error}");

@@ -1,6 +1,6 @@
 //! Reads kubeconfigs as kubectl does.
 //!
-//! [`Merged::read`] parses and merges the files with kube's parser, and [`Merged::access`] resolves one context to addresses and
+//! [`Merged::read`] parses and merges the files, and [`Merged::access`] resolves one context to addresses and
 //! credentials. Those are inline, in files beside the kubeconfig, or come from an exec plugin, which only `access` runs. Kontiki's own
 //! plugin is never run: its certificate is in the same file.
 //!
@@ -55,8 +55,7 @@ fn read(path: &Path) -> Result<String> {
 /// One file, with its relative paths resolved. kube's `read_from` does the same, but has no limit on the size and quotes the file.
 fn parse(path: &Path) -> Result<Kubeconfig> {
     let mut file = client_base::kubeconfig::parse(&read(path)?).map_err(|error| {
-        let line = error.line.map(|line| format!(" (line {line})")).unwrap_or_default();
-        anyhow!("{} is not a kubeconfig{line}: `kontiki kubeconfig` writes one", path.display())
+        anyhow!("{} is not a kubeconfig ({error}); `kontiki kubeconfig` writes one", path.display())
     })?;
     // Files that differ in these could not be merged.
     (file.kind, file.api_version) = (None, None);

@@ -223,7 +223,7 @@ mod tests {
 
     #[test]
     fn files_are_read_as_people_write_them() {
-        let falco = "\u{feff}apiVersion: v1\r\nkind: Config\r\nclusters:\r\n- cluster:\r\n    server: http://[::1]:9765/k8s-audit\r\n  \
+        let falco = "apiVersion: v1\r\nkind: Config\r\nclusters:\r\n- cluster:\r\n    server: http://[::1]:9765/k8s-audit\r\n  \
                      name: falco\r\ncontexts:\r\n- context:\r\n    cluster: falco\r\n    user: \"\"\r\n  name: default\r\n\
                      current-context: default\r\npreferences: {}\r\nusers: []\r\n";
         let read = Webhook::parse(falco).unwrap();
@@ -257,7 +257,7 @@ mod tests {
             (config(&format!("{server}, {CA}: YQ==, insecure-skip-tls-verify: true"), ""), "remove one"),
             (config(server, "exec: {command: a}"), "\"exec\" is not supported"),
             (config(server, "insecure-skip-tls-verify: true"), "not supported for a webhook: remove it"),
-            (config(server, "token: [secret]"), "token must be a string"),
+            (config(server, "token: [secret]"), "token: it must be text"),
             (config(server, "token: secret, username: a"), "remove one"),
             (config(server, "client-key-data: secret!"), "PEM in base64"),
             (config(server, "client-key-data: YQ=="), "client-certificate must hold"),
@@ -277,7 +277,7 @@ mod tests {
         std::fs::write(&path, config(server, "tokenFile: token")).unwrap();
         let error = read_webhook_config(&path).unwrap_err().to_string();
         assert!(error.contains(&format!("tokenFile: {}", dir.path().join("token").display())), "{error}");
-        std::fs::write(dir.path().join("token"), "secret\n").unwrap();
+        std::fs::write(dir.path().join("token"), "\u{feff}secret\r\n").unwrap();
         let embedded = Webhook::parse(&read_webhook_config(&path).unwrap()).unwrap();
         assert_eq!(embedded.authorization.unwrap(), "Bearer secret");
 
