@@ -27,6 +27,11 @@ pub fn parse_duration(text: &str) -> Option<i64> {
     crate::codec::json::parse_duration(text).ok()
 }
 
+/// Nanoseconds as Go prints a duration, such as `2m40s`.
+pub fn format_duration(nanos: i64) -> String {
+    crate::codec::json::format_duration(nanos)
+}
+
 /// A duration of `seconds` in at most two units, as coarse as it is long.
 ///
 /// One second in the future counts as now, since clocks differ; more is `<invalid>`.

@@ -297,7 +297,7 @@ fn restart(
         Some(due) if due > view.now && !delay.is_zero() => {
             let message = format!(
                 "back-off {} restarting failed container={} pod={}_{}({})",
-                go_duration(delay),
+                apimachinery::time::format_duration(delay.as_secs() * 1_000_000_000),
                 container.name,
                 super::name(view.pod),
                 super::namespace(view.pod),
@@ -307,14 +307,6 @@ fn restart(
             plan.wake_at(due);
         }
         _ => start(view, container, plan),
-    }
-}
-
-/// The form in which upstream prints back-offs, which people search their logs for.
-pub(crate) fn go_duration(duration: SignedDuration) -> String {
-    match (duration.as_secs() / 60, duration.as_secs() % 60) {
-        (0, seconds) => format!("{seconds}s"),
-        (minutes, seconds) => format!("{minutes}m{seconds}s"),
     }
 }
 

@@ -22,7 +22,7 @@ mod tar_reader;
 mod unpack;
 
 mod client {
-    pub(super) fn printable(text: &str) -> &str {
+    pub(super) fn excerpt(text: &str) -> &str {
         text
     }
 }

@@ -1,5 +1,6 @@
 //! The tables under `/debug/api_priority_and_fairness/`, with Kubernetes' columns.
 
+use apimachinery::text::Columns;
 use jiff::Timestamp;
 
 use super::{
@@ -90,15 +91,8 @@ fn request_rows(level: &Snapshot, details: bool, now: Timestamp) -> Vec<Row> {
 
 /// Cells separated by commas and padded to their column's width. One long cell does not widen all rows.
 fn aligned(head: Row, rows: Vec<Row>) -> String {
-    const WIDTH_MAX: usize = 64;
-    let rows: Vec<Row> = std::iter::once(head).chain(rows).collect();
-    let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or_default().min(WIDTH_MAX);
-    let widths: Vec<usize> = (0..rows[0].len()).map(width).collect();
-    let mut text = String::new();
-    for row in &rows {
-        let cell = |(cell, width): (&String, &usize)| format!("{:1$}", format!("{cell},"), width + 2);
-        text.push_str(row.iter().zip(&widths).map(cell).collect::<String>().trim_end().trim_end_matches(','));
-        text.push('\n');
-    }
-    text
+    const COLUMNS: Columns = Columns { gap: " ", width_max: 65, is_numeric: false };
+    let with_commas = |row: Row| -> Row { row.into_iter().map(|cell| cell + ",").collect() };
+    let rows: Vec<Row> = std::iter::once(head).chain(rows).map(with_commas).collect();
+    COLUMNS.align(&rows).iter().map(|line| format!("{}\n", line.trim_end_matches(','))).collect()
 }

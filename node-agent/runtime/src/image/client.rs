@@ -290,12 +290,12 @@ impl Client<'_> {
 /// The first message of a registry's error response.
 fn detail(body: &[u8]) -> Option<String> {
     let document: serde_json::Value = serde_json::from_slice(body).ok()?;
-    Some(printable(document["errors"][0]["message"].as_str()?))
+    Some(excerpt(document["errors"][0]["message"].as_str()?))
 }
 
 /// Text from a registry, fit for a one-line message.
-pub(super) fn printable(text: &str) -> String {
-    text.chars().take(DETAIL_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
+pub(super) fn excerpt(text: &str) -> String {
+    apimachinery::text::printable(apimachinery::text::clip(text, DETAIL_MAX))
 }
 
 /// The error with its causes, and without the URL, whose query may be a signature that grants access.

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use serde::Deserialize;
 
 use super::{
-    client::printable,
+    client::excerpt,
     digest::Digest,
     platform::{Platform, architecture},
 };
@@ -49,7 +49,7 @@ struct Fields {
 impl Document {
     pub(super) fn parse(bytes: &[u8]) -> Result<Self, String> {
         let fields: Fields = serde_json::from_slice(bytes)
-            .map_err(|error| format!("the manifest cannot be read: {}", printable(&error.to_string())))?;
+            .map_err(|error| format!("the manifest cannot be read: {}", excerpt(&error.to_string())))?;
         match (fields.manifests, fields.config) {
             // Other tools could take a document with both for an image, and show other content under its digest.
             (Some(manifests), None) if fields.layers.is_none() => Ok(Self::Index(manifests)),
@@ -69,7 +69,7 @@ pub(super) fn for_this_node(entries: &[Descriptor]) -> Result<&Descriptor, Strin
     ranked.min_by_key(|(rank, _)| *rank).map(|(_, entry)| entry).ok_or_else(|| {
         let platforms = entries.iter().filter_map(|entry| entry.platform.as_ref()).filter(|of| of.os != "unknown");
         let names: BTreeSet<_> = platforms.map(Platform::to_string).collect();
-        let offered = printable(&Vec::from_iter(names).join(", "));
+        let offered = excerpt(&Vec::from_iter(names).join(", "));
         format!("no match for platform linux/{} in the manifest; the image is for: {offered}", architecture())
     })
 }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::Deserialize;
 
-use super::client::printable;
+use super::client::excerpt;
 
 /// As an index or a configuration states it.
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -53,7 +53,7 @@ impl Platform {
         if self.is_linux() && (self.architecture.is_empty() || baseline.rank(architecture()).is_some()) {
             return Ok(());
         }
-        Err(format!("it is for {}, this node is linux/{}", printable(&self.to_string()), architecture()))
+        Err(format!("it is for {}, this node is linux/{}", excerpt(&self.to_string()), architecture()))
     }
 }
 

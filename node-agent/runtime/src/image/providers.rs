@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use apimachinery::codec::yaml;
+use apimachinery::{codec::yaml, duration};
 use futures_util::future::join_all;
 use kontiki_api::image_reference::Reference;
 use parking_lot::Mutex;
@@ -29,7 +29,7 @@ const CONFIG_GROUP: &str = "kubelet.config.k8s.io";
 const PLUGIN_GROUP: &str = "credentialprovider.kubelet.k8s.io";
 /// They differ only in what is refused here.
 const VERSIONS: [&str; 3] = ["v1", "v1beta1", "v1alpha1"];
-/// Of a configuration file, and of each output stream of a plugin.
+/// The limit for each output stream of a plugin.
 const BYTES_MAX: u64 = 1024 * 1024;
 const CONFIG_MIB_MAX: u64 = 1;
 /// Characters of a failed plugin's standard error that are logged.
@@ -175,14 +175,6 @@ fn is_version_of(group: &str, api_version: &str) -> bool {
     api_version.split_once('/').is_some_and(|(named, version)| named == group && VERSIONS.contains(&version))
 }
 
-/// As Go writes it: `12h`, `1m30s`, `0`.
-fn duration(text: &str) -> Option<Duration> {
-    if text == "0" {
-        return Some(Duration::ZERO);
-    }
-    Duration::try_from(text.parse::<jiff::SignedDuration>().ok()?).ok()
-}
-
 impl Provider {
     fn new(entry: Entry, bin_dir: &Path) -> Result<Self, String> {
         if entry.name.contains(['/', ' ']) || matches!(entry.name.as_str(), "" | "." | "..") {
@@ -200,7 +192,7 @@ impl Provider {
             return Err("matchImages needs patterns like registry.example.com or *.example.com/team".to_owned());
         }
         let default_duration =
-            duration(&entry.default_cache_duration).ok_or("defaultCacheDuration must be like 12h, 5m or 0s")?;
+            duration::parse(&entry.default_cache_duration).map_err(|_| "defaultCacheDuration must be like 12h, 5m or 0s")?;
         let program = std::path::absolute(bin_dir.join(&entry.name)).map_err(|error| error.to_string())?;
         if !fs::metadata(&program).is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0) {
             return Err(format!("{} is not an executable file: install the plugin there", program.display()));
@@ -280,8 +272,8 @@ impl Provider {
             "Global" => String::new(),
             _ => return Err("gave a cacheKeyType other than Image, Registry and Global".to_owned()),
         };
-        let lifetime = response.cache_duration.as_deref().map_or(Some(self.default_duration), duration);
-        let lifetime = lifetime.ok_or("gave a cacheDuration that is not like 5m or 0s")?;
+        let lifetime = response.cache_duration.as_deref().map_or(Ok(self.default_duration), duration::parse);
+        let lifetime = lifetime.map_err(|_| "gave a cacheDuration that is not like 5m or 0s")?;
         let mut secrets = Vec::new();
         for (registry, Auth { username, password }) in response.auth.unwrap_or_default() {
             secrets.push(PullSecret { uid: None, credential: Credential { registry, username, password } });

@@ -26,7 +26,7 @@ use rustix::{
 
 use super::{
     attributes::set_time,
-    client::printable,
+    client::excerpt,
     digest::{Digest, DigestReader},
     read_ahead::{self, Ahead, Feed},
     recipe::{Recorder, TREE},
@@ -64,7 +64,7 @@ pub(crate) fn layer(
         let mut layer = Layer::open(&snapshot.join(TREE), lower, &room)?;
         while let Some(entry) = reader.next_entry()? {
             layer.add(&entry, &mut reader).map_err(|error| {
-                io::Error::new(error.kind(), format!("{}: {error}", printable(&entry.path.to_string_lossy())))
+                io::Error::new(error.kind(), format!("{}: {error}", excerpt(&entry.path.to_string_lossy())))
             })?;
         }
         layer.finish()?;
@@ -218,7 +218,7 @@ impl<'a> Layer<'a> {
 
     /// The file that a hard link names. One of a lower layer is copied into this layer first, as overlayfs would.
     fn link_target(&mut self, target: &Path) -> io::Result<PathBuf> {
-        let missing = || invalid(format!("hard link to {}, which is not a file", printable(&target.to_string_lossy())));
+        let missing = || invalid(format!("hard link to {}, which is not a file", excerpt(&target.to_string_lossy())));
         let target = inside(target)?;
         let (parent, name) = target.parent().zip(target.file_name()).ok_or_else(missing)?;
         let layers: Vec<_> = self.lower.iter().flat_map(Node::layers).chain([&self.root.path]).cloned().collect();

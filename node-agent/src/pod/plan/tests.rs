@@ -83,7 +83,6 @@ fn restarts_back_off() {
     assert_eq!(plan.waiting["a"].message, "back-off 10s restarting failed container=a pod=web_shop(u1)");
     world.now = at(15);
     assert_eq!(actions(&world), [start("a", 2)]);
-    assert_eq!(go_duration(SignedDuration::from_secs(160)), "2m40s");
 }
 
 #[test]
