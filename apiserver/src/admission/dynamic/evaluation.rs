@@ -37,7 +37,7 @@ use crate::{
 const INLINE_COST: u64 = 20_000;
 /// An error of this length names no further variables.
 const CHAIN_BYTES: usize = 512;
-pub(super) const OUT_OF_BUDGET: &str =
+const OUT_OF_BUDGET: &str =
     "validation failed due to running out of cost budget, no further validation rules will be run";
 
 /// Runs a long computation without holding up other requests.
@@ -94,20 +94,20 @@ pub(super) struct Inputs<'a> {
 }
 
 /// Why an expression has no value.
-pub(super) enum Failure {
-    /// It does not compile, or its evaluation failed.
-    Expression(String),
-    /// The budget is used up, and no further expression may run.
-    Budget,
+#[derive(PartialEq, Eq)]
+pub(super) struct Failure {
+    pub(super) kind: FailureKind,
+    pub(super) message: String,
 }
 
-impl Failure {
-    pub(super) fn into_message(self) -> String {
-        match self {
-            Self::Expression(message) => message,
-            Self::Budget => OUT_OF_BUDGET.to_owned(),
-        }
-    }
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum FailureKind {
+    /// The expression does not compile.
+    Compilation,
+    /// Its evaluation failed.
+    Evaluation,
+    /// The budget is used up, and no further expression may run.
+    Budget,
 }
 
 /// Evaluations that share a budget and the values of the policy's variables.
@@ -137,13 +137,18 @@ impl<'a> Scope<'a> {
     }
 
     pub(super) fn evaluate(&self, expression: &'a Expression) -> Result<Value<'a>, Failure> {
-        let program = expression.program.as_ref();
-        let result = self.run(program.map_err(|error| Failure::Expression(format!("compilation error: {error}")))?);
+        let program = expression.program.as_ref().map_err(|error| Failure {
+            kind: FailureKind::Compilation,
+            message: format!("compilation error: {error}"),
+        })?;
+        let result = self.run(program);
         if self.is_exhausted() {
-            return Err(Failure::Budget);
+            return Err(Failure { kind: FailureKind::Budget, message: OUT_OF_BUDGET.to_owned() });
         }
-        let source = &expression.source;
-        result.map_err(|error| Failure::Expression(format!("expression '{source}' resulted in error: {error}")))
+        result.map_err(|error| Failure {
+            kind: FailureKind::Evaluation,
+            message: format!("expression '{}' resulted in error: {error}", expression.source),
+        })
     }
 
     fn is_exhausted(&self) -> bool {
@@ -283,7 +288,7 @@ impl Conditions {
     }
 
     /// Whether all conditions hold. One that is false outweighs the errors of the others.
-    pub(super) fn hold(&self, inputs: Inputs<'_>) -> Result<bool, String> {
+    pub(super) fn hold(&self, inputs: Inputs<'_>) -> Result<bool, Failure> {
         if self.is_empty() {
             return Ok(true);
         }
@@ -291,20 +296,21 @@ impl Conditions {
         // As in Kubernetes, `namespaceObject` is null here.
         let scope = Scope::new(Inputs { namespace: None, variables: None, ..inputs }, &arena);
         scope.set_budget(MATCH_CONDITIONS_COST);
-        let mut errors = Vec::new();
+        let mut failures: Vec<Failure> = Vec::new();
         for condition in &self.0 {
             match scope.evaluate(condition) {
                 Ok(Value::Bool(false)) => return Ok(false),
                 Ok(_) => {}
-                Err(Failure::Expression(error)) if errors.contains(&error) => {}
-                Err(Failure::Expression(error)) => errors.push(error),
-                Err(failure @ Failure::Budget) => return Err(failure.into_message()),
+                Err(failure) if failure.kind == FailureKind::Budget => return Err(failure),
+                Err(failure) if failures.contains(&failure) => {}
+                Err(failure) => failures.push(failure),
             }
         }
-        match errors.as_slice() {
-            [] => Ok(true),
-            [error] => Err(error.clone()),
-            _ => Err(format!("[{}]", errors.join(", "))),
+
+        if failures.len() > 1 {
+            let messages: Vec<String> = failures.into_iter().map(|failure| failure.message).collect();
+            return Err(Failure { kind: FailureKind::Evaluation, message: format!("[{}]", messages.join(", ")) });
         }
+        failures.pop().map_or(Ok(true), Err)
     }
 }

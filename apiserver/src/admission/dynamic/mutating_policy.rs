@@ -13,7 +13,7 @@ use api::{
 use cel::{Arena, Context, Value, limits::VALUE_DEPTH};
 
 use super::{
-    evaluation::{Failure, Inputs, Scope, paced},
+    evaluation::{Inputs, Scope, paced},
     policy::{self, Binding, Policy, Rules},
     reinvocation::Reinvocation,
     request::{Request, set_defaults},
@@ -158,7 +158,7 @@ async fn invoke(
         variables: Some(&policy.common.variables),
     };
     let hold = paced(|| policy.common.conditions.hold(inputs)).await;
-    if hold.inspect_err(|error| denials.add(policy, Some(binding), error, Reason::Invalid)) != Ok(true) {
+    if hold.inspect_err(|failure| denials.add(policy, Some(binding), &failure.message, Reason::Invalid)) != Ok(true) {
         return Ok(None);
     }
     let mut mutated: Option<Object> = None;
@@ -193,7 +193,7 @@ fn check_size(object: &Object) -> Result<()> {
 fn evaluate(expression: &Expression, inputs: Inputs<'_>) -> Result<Vec<u8>, String> {
     let arena = Arena::new();
     let scope = Scope::new(inputs, &arena);
-    let value = scope.evaluate(expression).map_err(Failure::into_message)?;
+    let value = scope.evaluate(expression).map_err(|failure| failure.message)?;
     let context = scope.context();
     check_type_names(&context, value, None, 0).map_err(|error| format!("type mismatch: {error}"))?;
     let node = value.to_node(&context).map_err(|error| format!("the result is not JSON: {error}"))?;

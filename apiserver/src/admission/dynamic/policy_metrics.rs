@@ -8,7 +8,7 @@ use prometheus_client::{
     registry::Registry,
 };
 
-use super::{evaluation::OUT_OF_BUDGET, policy::Binding};
+use super::{evaluation::FailureKind, policy::Binding};
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, EncodeLabelSet)]
 struct Labels {
@@ -24,11 +24,11 @@ pub(super) struct Tally(BTreeMap<Labels, u64>);
 
 impl Tally {
     /// `action` is one of the binding's `validationActions`, or `Allow` for an error that is ignored.
-    pub(super) fn add(&mut self, binding: &Binding, action: &str, message: &str) {
-        let error_type = match message {
-            OUT_OF_BUDGET => "out_of_budget",
-            _ if message.starts_with("compilation") => "compile_error",
-            _ => "invalid_error",
+    pub(super) fn add(&mut self, binding: &Binding, action: &str, kind: FailureKind) {
+        let error_type = match kind {
+            FailureKind::Budget => "out_of_budget",
+            FailureKind::Compilation => "compile_error",
+            FailureKind::Evaluation => "invalid_error",
         };
         let (policy, policy_binding) = (binding.policy.clone(), binding.name.clone());
         let labels = Labels { enforcement_action: action.to_lowercase(), error_type, policy, policy_binding };

@@ -13,7 +13,7 @@ use cel::{Arena, Value, limits::REQUEST_COST};
 use serde::Serialize;
 
 use super::{
-    evaluation::{Failure, Inputs, Scope, paced},
+    evaluation::{Failure, FailureKind, Inputs, Scope, paced},
     policy::{self, Binding, Bound, Policy, Rules},
     policy_metrics::Tally,
     request::Request,
@@ -76,7 +76,8 @@ impl Rules for Validations {
 /// A validation that is false, or that has failed under `failurePolicy: Fail`.
 struct Violation {
     index: usize,
-    message: String,
+    /// As in Kubernetes' metric, a validation that is false counts as a failed evaluation.
+    failure: Failure,
     reason: Reason,
 }
 
@@ -85,9 +86,9 @@ struct Violation {
 struct Outcome<'p> {
     violations: Vec<Violation>,
     /// The errors that `failurePolicy: Ignore` lets pass.
-    ignored: Vec<String>,
+    ignored: Vec<FailureKind>,
     /// By key: the value, or the error.
-    annotations: Vec<(&'p str, Result<String, String>)>,
+    annotations: Vec<(&'p str, Result<String, Failure>)>,
 }
 
 impl Validation {
@@ -101,7 +102,7 @@ impl Validation {
 }
 
 /// The error is a failure of the policy as a whole.
-fn evaluate<'p>(policy: &'p Policy<Validations>, inputs: Inputs<'_>) -> Result<Outcome<'p>, String> {
+fn evaluate<'p>(policy: &'p Policy<Validations>, inputs: Inputs<'_>) -> Result<Outcome<'p>, Failure> {
     let mut outcome = Outcome::default();
     match policy.common.conditions.hold(inputs) {
         Ok(true) => {}
@@ -115,21 +116,16 @@ fn evaluate<'p>(policy: &'p Policy<Validations>, inputs: Inputs<'_>) -> Result<O
         match scope.evaluate(&validation.expression) {
             Ok(Value::Bool(true)) => {}
             Ok(_) => results.push((index, validation, None)),
-            Err(Failure::Expression(error)) if policy.common.fails_closed => {
-                results.push((index, validation, Some(error)))
-            }
-            Err(Failure::Expression(error)) => outcome.ignored.push(error),
-            Err(failure @ Failure::Budget) => return Err(failure.into_message()),
+            Err(failure) if failure.kind == FailureKind::Budget => return Err(failure),
+            Err(failure) if policy.common.fails_closed => results.push((index, validation, Some(failure))),
+            Err(failure) => outcome.ignored.push(failure.kind),
         }
     }
     // Messages come last, so that they cannot use up the validations' budget.
-    for (index, validation, error) in results {
-        let reason = if error.is_some() { Reason::Invalid } else { validation.reason };
-        outcome.violations.push(Violation {
-            index,
-            message: error.unwrap_or_else(|| validation.message(&scope)),
-            reason,
-        });
+    for (index, validation, failure) in results {
+        let reason = if failure.is_some() { Reason::Invalid } else { validation.reason };
+        let is_false = || Failure { kind: FailureKind::Evaluation, message: validation.message(&scope) };
+        outcome.violations.push(Violation { index, failure: failure.unwrap_or_else(is_false), reason });
     }
     scope.set_budget(REQUEST_COST);
     for (key, expression) in &policy.rules.annotations {
@@ -138,8 +134,8 @@ fn evaluate<'p>(policy: &'p Policy<Validations>, inputs: Inputs<'_>) -> Result<O
                 outcome.annotations.push((key.as_str(), Ok(clip(text.trim(), ANNOTATION_BYTES_MAX).to_owned())));
             }
             Ok(_) => {}
-            Err(Failure::Expression(error)) => outcome.annotations.push((key.as_str(), Err(error))),
-            Err(failure @ Failure::Budget) => return Err(failure.into_message()),
+            Err(failure) if failure.kind == FailureKind::Budget => return Err(failure),
+            Err(failure) => outcome.annotations.push((key.as_str(), Err(failure))),
         }
     }
     Ok(outcome)
@@ -175,9 +171,9 @@ impl<'a> Verdict<'a> {
 
     /// Takes the binding's `validationActions`.
     fn act(&mut self, request: &Request<'_>, binding: &'a Binding, violation: &Violation) {
-        let (policy, name, message) = (binding.policy.as_str(), binding.name.as_str(), &violation.message);
+        let (policy, name, message) = (binding.policy.as_str(), binding.name.as_str(), &violation.failure.message);
         for action in &binding.actions {
-            self.tally.add(binding, action, message);
+            self.tally.add(binding, action, violation.failure.kind);
             match action.as_str() {
                 "Deny" => self.deny(policy, Some(binding), message, violation.reason),
                 "Warn" => request.change.warnings.add(format!(
@@ -258,24 +254,24 @@ async fn validate_one<'a>(
                 namespace: namespace.as_ref(),
                 variables: Some(&common.variables),
             };
-            let outcome = paced(|| evaluate(&bound.policy, inputs)).await.unwrap_or_else(|message| {
+            let outcome = paced(|| evaluate(&bound.policy, inputs)).await.unwrap_or_else(|failure| {
                 if !common.fails_closed {
-                    return Outcome { ignored: vec![message], ..Outcome::default() };
+                    return Outcome { ignored: vec![failure.kind], ..Outcome::default() };
                 }
                 Outcome {
-                    violations: vec![Violation { index: 0, message, reason: Reason::Invalid }],
+                    violations: vec![Violation { index: 0, failure, reason: Reason::Invalid }],
                     ..Outcome::default()
                 }
             });
-            outcome.ignored.iter().for_each(|error| verdict.tally.add(binding, "Allow", error));
+            outcome.ignored.iter().for_each(|kind| verdict.tally.add(binding, "Allow", *kind));
             outcome.violations.iter().for_each(|violation| verdict.act(request, binding, violation));
             for (key, value) in outcome.annotations {
                 match value {
                     Ok(value) if annotations.get(key).is_some_and(|values| values.contains(&value)) => {}
                     Ok(value) => annotations.entry(key).or_default().push(value),
-                    Err(error) if common.fails_closed => {
-                        verdict.tally.add(binding, "Deny", &error);
-                        fail(verdict, Some(binding), &error);
+                    Err(failure) if common.fails_closed => {
+                        verdict.tally.add(binding, "Deny", failure.kind);
+                        fail(verdict, Some(binding), &failure.message);
                     }
                     Err(_) => {}
                 }

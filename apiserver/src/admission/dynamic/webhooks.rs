@@ -47,7 +47,7 @@ impl Hook {
         let inputs = Inputs { request, kind, object: new, old, params: None, namespace: None, variables: None };
         match paced(|| self.conditions.hold(inputs)).await {
             Ok(true) => Ok(Some(kind)),
-            Err(error) if self.fails_closed => Err(request.forbidden(object, &error).into()),
+            Err(failure) if self.fails_closed => Err(request.forbidden(object, &failure.message).into()),
             Ok(false) | Err(_) => Ok(None),
         }
     }
