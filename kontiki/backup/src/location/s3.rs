@@ -266,9 +266,13 @@ fn failure(verb: &str, address: &Address, error: &anyhow::Error) -> anyhow::Erro
         Some(408 | 409 | 429) => false,
         Some(300..=499 | 501 | 507) => element(&whole, "Code").is_none_or(|code| !PASSING_CODES.contains(&code)),
         Some(_) => false,
-        None => error.root_cause().to_string().contains("certificate"),
+        None => has_invalid_certificate(error),
     };
     if is_permanent { anyhow!(PermanentError(text)) } else { anyhow!(text) }
+}
+
+fn has_invalid_certificate(error: &anyhow::Error) -> bool {
+    matches!(tls_provider::tls_error(&**error), Some(rustls::Error::InvalidCertificate(_)))
 }
 
 fn brief(text: &str) -> String {
@@ -282,7 +286,7 @@ fn explain(error: &anyhow::Error, address: &Address) -> String {
     let Some(code) = code.filter(|code| code.len() < 64) else {
         let is_transport = |it: &(dyn Error + 'static)| it.is::<HttpError>();
         return match error.chain().any(is_transport) {
-            true if cause.contains("certificate") => {
+            true if has_invalid_certificate(error) => {
                 format!("{cause}; if {endpoint} has a private CA, give it with --backup-ca-file")
             }
             true => {

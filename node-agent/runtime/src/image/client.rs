@@ -311,9 +311,14 @@ fn describe(error: reqwest::Error) -> String {
         }
         cause = error.source();
     }
-    if text.contains("UnknownIssuer") || text.contains("CaUsedAsEndEntity") {
+
+    let is_not_tls = matches!(
+        tls_provider::tls_error(&error),
+        Some(rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType))
+    );
+    if tls_provider::is_untrusted(&error) {
         text.push_str("; set tls.ca_file for this registry in registries.yaml");
-    } else if text.contains("InvalidContentType") {
+    } else if is_not_tls {
         text.push_str("; if the registry speaks plain HTTP, give it an http:// endpoint in registries.yaml");
     }
     text

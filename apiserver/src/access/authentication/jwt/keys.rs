@@ -179,7 +179,7 @@ fn host(url: &str) -> String {
 fn describe(error: &(dyn std::error::Error + 'static)) -> String {
     let causes = std::iter::successors(Some(error), |&error| error.source());
     let text = causes.map(ToString::to_string).collect::<Vec<_>>().join(": ");
-    match text.contains("UnknownIssuer") || text.contains("CaUsedAsEndEntity") {
+    match tls_provider::is_untrusted(error) {
         true => format!("{text}; give the issuer's CA in --oidc-ca-file or certificateAuthority"),
         false => text,
     }
