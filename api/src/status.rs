@@ -344,6 +344,14 @@ impl Status {
         Self::failure(Reason::Forbidden, message).with(resource.details(name))
     }
 
+    /// Adds a cause by which a program can tell this failure from others with the same code.
+    #[must_use]
+    pub fn with_cause(mut self, reason: &str) -> Self {
+        let cause = Cause { reason: reason.to_owned(), ..Cause::default() };
+        self.details.get_or_insert_default().causes.push(cause);
+        self
+    }
+
     /// The namespace is going away.
     pub fn namespace_terminating(resource: Grouped<'_>, name: &str, namespace: &str) -> Self {
         let why = format!("unable to create new content in namespace {namespace} because it is being terminated");

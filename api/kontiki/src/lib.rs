@@ -33,6 +33,7 @@ pub mod repository;
 pub mod revocation;
 pub mod shared_storage;
 pub mod snapshot;
+pub mod status_cause;
 pub mod volume_backup;
 pub mod volume_restore;
 pub mod volume_snapshot;

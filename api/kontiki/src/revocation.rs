@@ -73,6 +73,15 @@ pub fn key_id(public_key: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(digest(&SHA256, public_key))
 }
 
+/// Why a certificate is refused.
+#[derive(Debug)]
+pub struct Refusal {
+    /// The cause, and what to do about it.
+    pub message: String,
+    /// Whether the machine is not the node any more: see [`crate::status_cause::NODE_DISMISSED`].
+    pub dismisses_node: bool,
+}
+
 /// What revocation needs to know of a certificate. Parsing does not verify it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certificate {
@@ -127,27 +136,33 @@ impl Certificate {
         [&self.key_row, &self.name_row]
     }
 
-    /// Why it is refused and what to do about it; `None` if it is accepted. `row` looks up one of [`Self::rows`].
-    pub fn refusal(&self, row: impl Fn(&str) -> Option<Bytes>) -> Option<String> {
-        let whose = self.node().map_or_else(|| format!("{:?}", self.name), |node| format!("node {node}"));
-        let advice = if self.node().is_some() { JOIN_AGAIN } else { ISSUE_AGAIN };
-        let why = match row(&self.key_row) {
-            Some(_) => "was revoked",
-            None => self.refusal_by_name(&row(&self.name_row)?)?,
+    /// Why it is refused; `None` if it is accepted. `row` looks up one of [`Self::rows`].
+    pub fn refusal(&self, row: impl Fn(&str) -> Option<Bytes>) -> Option<Refusal> {
+        let refuse = |why: &str| {
+            let whose = self.node().map_or_else(|| format!("{:?}", self.name), |node| format!("node {node}"));
+            let advice = if self.node().is_some() { JOIN_AGAIN } else { ISSUE_AGAIN };
+            Some(Refusal { message: format!("the certificate of {whose} {why}: {advice}"), dismisses_node: false })
         };
-        Some(format!("the certificate of {whose} {why}: {advice}"))
-    }
+        let dismiss = |why: &str| refuse(why).map(|refusal| Refusal { dismisses_node: true, ..refusal });
 
-    fn refusal_by_name(&self, row: &[u8]) -> Option<&'static str> {
-        let Some(record) = Record::decode(row) else { return Some("has a revocation record of an unknown format") };
+        if row(&self.key_row).is_some() {
+            return refuse("was revoked");
+        }
+        let Some(record) = Record::decode(&row(&self.name_row)?) else {
+            return refuse("has a revocation record of an unknown format");
+        };
         if record.keys.contains(&self.key) {
             return None;
         }
+
         match (self.node(), record.revoked_at) {
             (None, Some(revoked_at)) if self.not_before > revoked_at => None,
-            (Some(_), _) if !record.keys.is_empty() => Some("was revoked, and the node has joined again with another"),
-            (Some(_), None) => Some("was revoked because its Node was deleted"),
-            _ => Some("was revoked"),
+            // Agents of 0.5.0 know a dismissal by the words of these two messages.
+            (Some(_), _) if !record.keys.is_empty() => {
+                dismiss("was revoked, and the node has joined again with another")
+            }
+            (Some(_), None) => dismiss("was revoked because its Node was deleted"),
+            _ => refuse("was revoked"),
         }
     }
 }
@@ -194,7 +209,10 @@ mod tests {
             let stored = Bytes::from(value.replace("KEY", &certificate.key));
             match (certificate.refusal(|asked| (asked == key).then(|| stored.clone())), expected) {
                 (None, None) => {}
-                (Some(refusal), Some(words)) => assert!(refusal.contains(words), "{value}: {refusal}"),
+                (Some(refusal), Some(words)) => {
+                    assert!(refusal.message.contains(words), "{value}: {refusal:?}");
+                    assert_eq!(refusal.dismisses_node, words.contains("deleted") || words.contains("joined again"));
+                }
                 (refusal, _) => panic!("{key} = {value}: {refusal:?}"),
             }
         }

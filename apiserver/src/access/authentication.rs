@@ -126,7 +126,10 @@ impl Authenticator {
         let offered = websocket::take_token(&mut parts.headers);
         // A revoked client has to find a ready master, to be told by it.
         if let Some(peer) = parts.extensions.get::<Arc<Peer>>().filter(|_| !is_health(info)) {
-            self.peers.check(peer).map_err(|refusal| Status::failure(Reason::Unauthorized, refusal))?;
+            self.peers.check(peer).map_err(|refusal| {
+                let status = Status::failure(Reason::Unauthorized, refusal.message);
+                if refusal.dismisses_node { status.with_cause(kontiki_api::status_cause::NODE_DISMISSED) } else { status }
+            })?;
         }
         if let Some(user) = parts.extensions.get::<Arc<UserInfo>>() {
             return Ok(user.clone());

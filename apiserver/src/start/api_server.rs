@@ -274,7 +274,7 @@ impl ApiServer {
     /// The message of a 401, if the certificate is revoked.
     pub fn client_certificate<'a>(&self, request: &'a http::Extensions) -> Result<Option<&'a Certificate>, String> {
         let Some(peer) = request.get::<Arc<Peer>>() else { return Ok(None) };
-        self.0.authenticator.peers.check(peer).map(|()| Some(peer.certificate()))
+        self.0.authenticator.peers.check(peer).map(|()| Some(peer.certificate())).map_err(|refusal| refusal.message)
     }
 
     /// The client certificate of each open connection that has asked for more than health.

@@ -134,6 +134,9 @@ async fn a_binding_or_an_eviction_must_name_its_pod_and_a_binding_owns_no_field(
     let bound = api.get(POD).await.expect(200);
     assert_eq!(bound["spec"]["nodeName"], "n1");
     assert_eq!(bound["metadata"]["managedFields"], made["metadata"]["managedFields"]);
+
+    let again = api.post(&format!("{POD}/binding"), &body(json!({ "name": "p" }))).await.expect(409);
+    assert_eq!(again["details"]["causes"][0]["reason"], "AlreadyBound");
 }
 
 #[tokio::test(flavor = "multi_thread")]

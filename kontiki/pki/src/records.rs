@@ -110,7 +110,7 @@ pub fn revocation(row: &KeyValue) -> Result<Record> {
 
 /// Why a certificate is refused according to a replica of the store; `None` if it is accepted.
 pub fn refusal(certificate: &Certificate, view: &View) -> Option<String> {
-    certificate.refusal(|key| view.get(key.as_bytes()).map(|row| row.value))
+    certificate.refusal(|key| view.get(key.as_bytes()).map(|row| row.value)).map(|refusal| refusal.message)
 }
 
 /// Exempts a new certificate from the revocation of its user, which is `row`. Its start time alone would not: that is backdated.

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use kontiki_api::status_cause;
+
 /// Errors differ by the master that was tried. Beyond this many, all are forgotten.
 const REMEMBERED_MAX: usize = 32;
-/// How masters of all releases word these refusals (`api/kontiki/src/revocation.rs`).
-const DISMISSALS: [&str; 2] = ["because its Node was deleted", "the node has joined again with another"];
 
 /// The errors of one repeated request since it last succeeded.
 pub(crate) struct ErrorLog {
@@ -84,7 +84,7 @@ pub(crate) fn is_unauthorized(error: &kube::Error) -> bool {
 /// Whether a master states that this machine is not the node any more. No other refusal says that its pods may run elsewhere.
 pub(crate) fn is_dismissal(error: &kube::Error) -> bool {
     let kube::Error::Api(status) = error else { return false };
-    is_unauthorized(error) && DISMISSALS.iter().any(|words| status.message.contains(words))
+    is_unauthorized(error) && status_cause::has(status, status_cause::NODE_DISMISSED)
 }
 
 #[cfg(test)]

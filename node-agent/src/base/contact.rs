@@ -129,24 +129,25 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_lasting_statement_of_the_masters_dismisses_a_node() {
-        let deleted = Some((401, "the certificate of node n1 was revoked because its Node was deleted"));
-        let replaced =
-            Some((401, "the certificate of node n1 was revoked, and the node has joined again with another"));
-        let revoked = Some((401, "the certificate of node n1 was revoked"));
-        let unavailable = Some((503, "no leader"));
+        let deleted = Some((401, kontiki_api::status_cause::NODE_DISMISSED));
+        let revoked = Some((401, ""));
+        let unavailable = Some((503, ""));
         let served = None;
 
         for (responses, expected) in [
             (vec![deleted, deleted], true),
-            (vec![replaced, replaced, unavailable], true),
-            (vec![revoked, revoked, Some((401, "Unauthorized"))], false),
+            (vec![deleted, deleted, unavailable], true),
+            (vec![revoked, revoked], false),
             (vec![deleted, unavailable, unavailable], false),
             (vec![deleted, served, deleted], false),
             (vec![deleted, deleted, served], false),
         ] {
             let contact = Contact::default();
             for response in &responses {
-                let failure = response.map(|(code, message)| kube::core::Status::failure(message, "").with_code(code));
+                let failure = response.map(|(code, cause)| {
+                    let status = serde_json::json!({"code": code, "details": {"causes": [{"reason": cause}]}});
+                    serde_json::from_value::<kube::core::Status>(status).unwrap()
+                });
                 contact.observe(&failure.map_or(Ok(()), |status| Err(kube::Error::Api(status.boxed()))));
                 tokio::time::advance(DISMISSAL_CONFIRMED).await;
             }

@@ -58,8 +58,8 @@ impl FakeApi {
         self.state.lock().unwrap().unreachable = !reachable;
     }
 
-    pub(crate) fn set_revocation(&self, message: Option<&'static str>) {
-        self.state.lock().unwrap().revocation = message;
+    pub(crate) fn set_revocation(&self, cause: Option<&'static str>) {
+        self.state.lock().unwrap().revocation = cause;
     }
 
     /// Until this is called, it refuses NetworkPolicies, as a master of the first release does.
@@ -81,8 +81,8 @@ impl FakeApi {
         if state.unreachable {
             return Some((503, "ServiceUnavailable"));
         }
-        if let Some(message) = state.revocation {
-            return Some((401, message));
+        if let Some(cause) = state.revocation {
+            return Some((401, cause));
         }
         if path.ends_with("/networkpolicies") && !state.serves_policies {
             return Some((403, "Forbidden"));
@@ -206,7 +206,10 @@ impl FakeApi {
 }
 
 fn failure(code: u16, reason: &str) -> Response<Answer> {
-    let status = json!({ "kind": "Status", "apiVersion": "v1", "status": "Failure", "message": reason, "reason": reason, "code": code });
+    let status = json!({
+        "kind": "Status", "apiVersion": "v1", "status": "Failure", "message": reason, "reason": reason, "code": code,
+        "details": { "causes": [{ "reason": reason }] },
+    });
     Response::builder().status(code).body(Answer::from(status.to_string())).unwrap()
 }
 

@@ -91,7 +91,7 @@ fn a_deleted_node_stops_its_pods_also_if_its_agent_starts_later() {
         host.until("db", "ready", is_ready).await;
         host.stop().await;
 
-        host.api.set_revocation(Some("the certificate of node n1 was revoked because its Node was deleted"));
+        host.api.set_revocation(Some(kontiki_api::status_cause::NODE_DISMISSED));
         host.start();
         // A pod's logs are the last of it to go.
         let directory = host.dir.path().join("log/pods/shop_db_uid-of-db");

@@ -8,6 +8,7 @@ use http::{Method, Request, header};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kontiki_api::status_cause;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -31,9 +32,7 @@ pub(super) async fn bind(client: &kube::Client, key: &Key, uid: &str, node: &str
 pub(super) fn binding_error(error: &kube::Error) -> BindingError {
     match error {
         kube::Error::Api(status) if status.code == 404 => BindingError::Settled,
-        kube::Error::Api(status) if status.code == 409 && status.message.contains("already assigned") => {
-            BindingError::Settled
-        }
+        kube::Error::Api(status) if status_cause::has(status, status_cause::ALREADY_BOUND) => BindingError::Settled,
         kube::Error::Api(status) if (400..500).contains(&status.code) && status.code != 408 => BindingError::Refused,
         _ => BindingError::Uncertain,
     }

@@ -55,7 +55,7 @@ const EDGES: &str = "
     sys:;
     node-agent-wireguard: apimachinery;
     proto:;
-    scheduler: apimachinery cel client;
+    scheduler: apimachinery cel client kontiki-api;
     simulation:;
     store: proto;
     test-cluster: testing;

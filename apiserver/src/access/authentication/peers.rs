@@ -12,7 +12,7 @@ use std::{
 };
 
 use futures_util::task::AtomicWaker;
-use kontiki_api::revocation::{self, Certificate};
+use kontiki_api::revocation::{self, Certificate, Refusal};
 use parking_lot::{Mutex, RwLock};
 use store::{Store, View, WatchRange};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -67,7 +67,7 @@ impl Peers {
     }
 
     /// Says why a request of this peer is refused. The usual case is two lookups in the local replica, and no allocation.
-    pub(crate) fn check(&self, peer: &Arc<Peer>) -> Result<(), String> {
+    pub(crate) fn check(&self, peer: &Arc<Peer>) -> Result<(), Refusal> {
         if !peer.registered.swap(true, Ordering::AcqRel) {
             self.register(peer);
         }
@@ -93,10 +93,11 @@ impl Peers {
         open.push(Arc::downgrade(peer));
     }
 
-    fn refusal(&self, certificate: &Certificate, view: &View) -> Option<String> {
+    fn refusal(&self, certificate: &Certificate, view: &View) -> Option<Refusal> {
         if self.authorities.read().as_ref().is_some_and(|authorities| !certificate.is_issued_by(authorities)) {
             let advice = "get a new one with `kontiki kubeconfig` on a master, or join the node again";
-            return Some(format!("the certificate of {:?} is of a retired CA: {advice}", certificate.name));
+            let message = format!("the certificate of {:?} is of a retired CA: {advice}", certificate.name);
+            return Some(Refusal { message, dismisses_node: false });
         }
         certificate.refusal(|key| view.get(key.as_bytes()).map(|row| row.value))
     }
@@ -115,7 +116,7 @@ impl Peers {
         let view = self.store.view();
         for peer in self.open() {
             if let Some(refusal) = self.refusal(&peer.certificate, &view) {
-                tracing::debug!(refusal, "closing a connection");
+                tracing::debug!(refusal = refusal.message, "closing a connection");
                 peer.close();
             }
         }

@@ -62,7 +62,7 @@ pub(super) async fn create(context: &RequestContext, body: Body) -> Result<Respo
         let bound = spec.node_name();
         if !bound.is_empty() && !context.env().has(InjectedBug::BindAgain) {
             let why = format!("pod {} is already assigned to node {bound:?}", context.name());
-            return Err(refuse(&why).into());
+            return Err(refuse(&why).with_cause(kontiki_api::status_cause::ALREADY_BOUND).into());
         }
         if !spec.scheduling_gates().is_empty() {
             let why = format!("pod {} has non-empty .spec.schedulingGates", context.name());
