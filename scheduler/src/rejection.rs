@@ -162,13 +162,9 @@ rejections! {
         DeviceBindingPending = "waiting for the binding conditions of resourceclaim \"" claim "\"",
         /// The ResourceClaims were not allocated or did not become ready on the chosen node.
         DeviceBindingFailed = "running PreBind plugin \"DynamicResources\": " problem "",
+        /// A CSI driver that must be registered on the node is not.
+        DriverMissing = "" driver " CSI driver is not installed on the node",
     }
-}
-
-/// The reason for a node on which a required CSI driver has not registered. [`Rejection`] is exhaustive and released, so it
-/// cannot get this as a variant.
-pub(crate) fn driver_missing(driver: &str) -> String {
-    format!("{driver} CSI driver is not installed on the node")
 }
 
 /// What follows [`PREEMPTION`] when a node has suitable victims.

@@ -128,7 +128,11 @@ impl Authenticator {
         if let Some(peer) = parts.extensions.get::<Arc<Peer>>().filter(|_| !is_health(info)) {
             self.peers.check(peer).map_err(|refusal| {
                 let status = Status::failure(Reason::Unauthorized, refusal.message);
-                if refusal.dismisses_node { status.with_cause(kontiki_api::status_cause::NODE_DISMISSED) } else { status }
+                if refusal.dismisses_node {
+                    status.with_cause(kontiki_api::status_cause::NODE_DISMISSED)
+                } else {
+                    status
+                }
             })?;
         }
         if let Some(user) = parts.extensions.get::<Arc<UserInfo>>() {

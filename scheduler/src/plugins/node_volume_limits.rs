@@ -8,7 +8,7 @@ use client::storage::CsiVolume;
 
 use crate::facts::PodInfo;
 use crate::plugin::{Reason, Refusal};
-use crate::rejection::{Rejection, driver_missing};
+use crate::rejection::Rejection;
 use crate::snapshot::{NodeInfo, Snapshot, Storage};
 
 /// A volume of a driver. One that is still to be created is known by its claim.
@@ -45,7 +45,7 @@ pub(crate) fn filter(pod: &PodInfo, snapshot: &Snapshot, node: &str, info: &Node
             && !registered.is_some_and(|drivers| drivers.contains_key(name))
     };
     if let Some((driver, _)) = volumes(pod, storage).find(|(driver, _)| is_missing(driver)) {
-        return Some(Refusal { reasons: vec![Reason(driver_missing(driver))], resolvable: false });
+        return Some(Refusal { reasons: vec![Reason::from(Rejection::DriverMissing { driver })], resolvable: false });
     }
 
     let limits = registered?;

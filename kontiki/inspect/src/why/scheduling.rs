@@ -33,6 +33,11 @@ const VOLUME_PLACEMENT: Meaning = (
     "cannot have its volumes on a node where it may run",
     "request less storage, provide a volume there, or let the pod run where its volume is",
 );
+const DRIVER_MISSING: Meaning = (
+    Cause::VolumePlacement,
+    "needs a CSI driver that has not registered where it may run",
+    "install the driver on a node, or ask `kontiki why` about the driver's pods",
+);
 const NODE_SELECTOR: Meaning = (
     Cause::NodeSelector,
     "selects nodes that do not exist or cannot take it",
@@ -127,6 +132,7 @@ fn explain(world: &World, pod: &Pod, clause: Clause<'_>) -> Vec<Finding> {
         | Rejection::TopologySpread
         | Rejection::TopologyLabel => found(POD_AFFINITY),
         Rejection::ClaimInUse => found(CLAIM_TAKEN),
+        Rejection::DriverMissing { .. } => found(DRIVER_MISSING),
         Rejection::DiskConflict
         | Rejection::VolumeLimit
         | Rejection::VolumeUnreachable

@@ -191,8 +191,8 @@ impl Provider {
         if entry.match_images.is_empty() || entry.match_images.iter().any(|it| it.is_empty() || it.contains(' ')) {
             return Err("matchImages needs patterns like registry.example.com or *.example.com/team".to_owned());
         }
-        let default_duration =
-            duration::parse(&entry.default_cache_duration).map_err(|_| "defaultCacheDuration must be like 12h, 5m or 0s")?;
+        let default_duration = duration::parse(&entry.default_cache_duration)
+            .map_err(|_| "defaultCacheDuration must be like 12h, 5m or 0s")?;
         let program = std::path::absolute(bin_dir.join(&entry.name)).map_err(|error| error.to_string())?;
         if !fs::metadata(&program).is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0) {
             return Err(format!("{} is not an executable file: install the plugin there", program.display()));
