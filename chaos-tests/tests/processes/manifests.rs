@@ -14,8 +14,8 @@ use crate::{
     without_masters::{process, started},
 };
 
-const SHOP: &str = "\u{feff}apiVersion: v1\r\nkind: ConfigMap\r\nmetadata: {name: settings, namespace: shop}\r\n---\r\n---\r\n\
-                    apiVersion: v1\r\nkind: Namespace\r\nmetadata: {name: shop}\r\n";
+const KIOSK: &str = "\u{feff}apiVersion: v1\r\nkind: ConfigMap\r\nmetadata: {name: settings, namespace: kiosk}\r\n---\r\n---\r\n\
+                    apiVersion: v1\r\nkind: Namespace\r\nmetadata: {name: kiosk}\r\n";
 
 /// Its process is found by `who`.
 fn pod(name: &str, who: &str, more: &str) -> String {
@@ -49,27 +49,30 @@ fn ready_mirror(kubectl: &Kubectl, name: &str) -> String {
     )
 }
 
-#[test]
-fn files_become_objects_and_static_pods() {
-    let cluster = Cluster::up(program(), &["--masters", "1", "--workers", "1"]);
+pub(crate) fn files_become_objects_and_static_pods(cluster: &Cluster) {
     let (kubectl, manifests) = (cluster.kubectl("kubectl"), cluster.dir().join("manifests"));
     fs::create_dir_all(manifests.join("apps")).expect("the cluster's directory is writable");
     fs::write(manifests.join("a-bad.yaml"), "# first\n---\nkind: a: b\n").expect("a file");
-    fs::write(manifests.join("apps/shop.yaml"), SHOP).expect("a file");
-    write_pod(&cluster, "web.yaml", &pod("web", "first", ""));
-    write_pod(&cluster, "robot.yaml", &pod("robot", "robot", "serviceAccountName: default"));
+    fs::write(manifests.join("apps/kiosk.yaml"), KIOSK).expect("a file");
+    write_pod(cluster, "web.yaml", &pod("web", "first", ""));
+    write_pod(cluster, "robot.yaml", &pod("robot", "robot", "serviceAccountName: default"));
 
-    let (first, mirror) = (started(&cluster, "first", None), ready_mirror(&kubectl, "web-w1"));
+    let (first, mirror) = (started(cluster, "first", None), ready_mirror(&kubectl, "web-w1"));
     prints(&kubectl, "logs web-w1", "listens on port");
     assert!(kubectl.ok("exec web-w1 -- /demo env").contains("WHO=first"));
     kubectl.ok("delete pod web-w1 --wait=false");
     eventually_blocking(TIMEOUT, || (ready_mirror(&kubectl, "web-w1") != mirror).then_some(()).ok_or("the old mirror"));
-    assert_eq!(process(&cluster, "first"), Some(first));
+    assert_eq!(process(cluster, "first"), Some(first));
     let refusal = prints(&kubectl, "get events --field-selector reason=StaticPodFailed", "robot.yaml:1: ");
-    assert!(refusal.contains("spec.serviceAccountName") && process(&cluster, "robot").is_none(), "{refusal}");
+    assert!(refusal.contains("spec.serviceAccountName") && process(cluster, "robot").is_none(), "{refusal}");
 
-    prints(&kubectl, "-n shop get configmaps", "settings");
+    prints(&kubectl, "-n kiosk get configmaps", "settings");
     prints(&kubectl, "-n kube-system get events --field-selector involvedObject.kind=Manifests", "a-bad.yaml:3: ");
+
+    let pod_manifests = cluster.host_dir("w1", "agent").join("pod-manifests");
+    for file in [manifests.join("a-bad.yaml"), pod_manifests.join("web.yaml"), pod_manifests.join("robot.yaml")] {
+        fs::remove_file(file).expect("the file is there");
+    }
 }
 
 #[test]

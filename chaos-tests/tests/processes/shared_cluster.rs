@@ -5,8 +5,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use chaos_tests::Cluster;
 
 use crate::{
-    admission_policy, availability, devices, history, kept_client, kube_controller, kube_rs, monitoring, problems,
-    program, python_client, smoke, up_and_down,
+    admission_policy, availability, devices, history, kept_client, kube_controller, kube_rs, manifests, monitoring,
+    problems, program, python_client, smoke, up_and_down, workloads,
 };
 
 /// It must not expect an empty cluster. The pods of the namespace `default` are deleted after it.
@@ -26,6 +26,11 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("resource claim", devices::a_claim_is_allocated_and_its_pod_waits_for_the_driver),
     ("history", history::the_history_of_a_deleted_object_shows_who_changed_what),
     ("wrong token", up_and_down::a_machine_without_a_valid_token_is_told_why_and_gets_nothing),
+    ("Job", workloads::a_job_runs_to_its_end),
+    ("indexed Job", workloads::every_index_is_completed),
+    ("CronJob", workloads::a_suspended_cron_job_can_be_run_by_hand),
+    ("DaemonSet", workloads::a_daemon_set_rolls_forward_and_back),
+    ("manifests", manifests::files_become_objects_and_static_pods),
 ];
 
 #[test]

@@ -1,11 +1,8 @@
-//! Jobs, DaemonSets and CronJobs, through kubectl.
+//! Jobs, DaemonSets and CronJobs with real pods and kubectl. `kontiki/master/tests/cluster/workloads.rs` has their other rules.
 
 use std::{collections::BTreeSet, fs};
 
-use chaos_tests::{
-    Cluster,
-    cluster::{Kubectl, TIMEOUT},
-};
+use chaos_tests::{Cluster, cluster::TIMEOUT};
 use nix::sys::signal::Signal;
 use testing::eventually_blocking;
 
@@ -23,18 +20,6 @@ fn manifest(name: &str, image: &str, program: Option<(&str, &str)>) -> String {
         assert!(text.contains(before), "{text}");
         text.replace(before, after)
     })
-}
-
-#[test]
-fn jobs_end_daemons_run_on_every_worker_and_cron_jobs_begin_jobs() {
-    let cluster = Cluster::up(program(), &["--masters", "1"]);
-    let kubectl = cluster.kubectl("kubectl");
-    a_job_runs_to_its_end(&kubectl);
-    every_index_is_completed(&kubectl);
-    a_job_that_fails_too_often_has_failed(&kubectl);
-    a_deleted_job_takes_its_pods_with_it(&kubectl);
-    daemons_run_on_every_worker_and_roll(&kubectl);
-    a_cron_job_begins_jobs_unless_it_is_suspended(&kubectl);
 }
 
 /// The count of a pod takes three writes, and a leader may be gone after each of them.
@@ -70,7 +55,8 @@ spec:
     assert_eq!(pods.lines().count(), 40, "none was made in vain");
 }
 
-fn a_job_runs_to_its_end(kubectl: &Kubectl) {
+pub(crate) fn a_job_runs_to_its_end(cluster: &Cluster) {
+    let kubectl = cluster.kubectl("kubectl");
     let calculation = r#"command: ["perl", "-Mbignum=bpi", "-wle", "print bpi(2000)"]"#;
     let command = (calculation, r#"command: ["/demo", "env"]"#);
     kubectl.with_input("apply -f -", &manifest("job", "perl", Some(command)));
@@ -84,7 +70,8 @@ fn a_job_runs_to_its_end(kubectl: &Kubectl) {
     assert!(kubectl.ok("describe job pi").contains("Completed"));
 }
 
-fn every_index_is_completed(kubectl: &Kubectl) {
+pub(crate) fn every_index_is_completed(cluster: &Cluster) {
+    let kubectl = cluster.kubectl("kubectl");
     let job = r#"
 apiVersion: batch/v1
 kind: Job
@@ -110,56 +97,19 @@ spec:
     }
 }
 
-fn a_job_that_fails_too_often_has_failed(kubectl: &Kubectl) {
-    let job = r#"
-apiVersion: batch/v1
-kind: Job
-metadata: {name: doomed}
-spec:
-  backoffLimit: 0
-  completions: 2
-  parallelism: 2
-  template:
-    spec:
-      restartPolicy: Never
-      containers: [{name: c, image: "kontiki.io/demo:1", command: [/demo, exit, "3"]}]
-"#;
-    kubectl.with_input("apply -f -", job);
-    kubectl.ok("wait --for=condition=failed job/doomed --timeout=60s");
-    let status = kubectl.read("get job doomed -o jsonpath={.status.conditions[*].reason},{.status.terminating}");
-    assert_eq!(status, "BackoffLimitExceeded BackoffLimitExceeded,0");
-}
-
-fn a_deleted_job_takes_its_pods_with_it(kubectl: &Kubectl) {
-    kubectl.ok("create job endless --image=kontiki.io/demo:1 -- /demo sleep 3600");
-    kubectl.ok("wait --for=jsonpath={.status.ready}=1 job/endless --timeout=60s");
-    kubectl.ok("delete job endless");
-    eventually_blocking(TIMEOUT, || {
-        let left = kubectl.read("get pods -l job-name=endless -o name");
-        if left.is_empty() { Ok(()) } else { Err(left) }
-    });
-}
-
-fn daemons_run_on_every_worker_and_roll(kubectl: &Kubectl) {
+pub(crate) fn a_daemon_set_rolls_forward_and_back(cluster: &Cluster) {
+    let kubectl = cluster.kubectl("kubectl");
     let within = |words: &str| kubectl.ok(&format!("-n kube-system {words}"));
     let daemons = "daemonset/fluentd-elasticsearch";
     let image = "k8s.gcr.io/fluentd-elasticsearch:1.20";
     kubectl.with_input("apply -f -", &manifest("daemonset", image, None));
     within(&format!("rollout status {daemons} --timeout=60s"));
-    let of_pods = |field: &str| {
-        let pods = format!("get pods -l name=fluentd-elasticsearch -o jsonpath={{.items[*].{field}}}");
-        within(&pods).split_whitespace().map(str::to_owned).collect::<Vec<_>>()
-    };
-    let workers = BTreeSet::from(["w1".to_owned(), "w2".to_owned()]);
     let runs_everywhere = |image: &str| {
+        let fields = "{.items[*].spec.nodeName},{.items[*].spec.containers[0].image}";
         eventually_blocking(TIMEOUT, || {
-            let (nodes, images) = (of_pods("spec.nodeName"), of_pods("spec.containers[0].image"));
-            let everywhere = nodes.len() == 2 && nodes.iter().cloned().collect::<BTreeSet<_>>() == workers;
-            if everywhere && images.iter().all(|one| one == image) {
-                Ok(())
-            } else {
-                Err(format!("{nodes:?} {images:?}"))
-            }
+            let pods =
+                kubectl.read(&format!("get pods -n kube-system -l name=fluentd-elasticsearch -o jsonpath={fields}"));
+            if pods == format!("w1,{image}") { Ok(()) } else { Err(pods) }
         });
     };
     runs_everywhere("kontiki.io/demo:1");
@@ -176,7 +126,8 @@ fn daemons_run_on_every_worker_and_roll(kubectl: &Kubectl) {
     within(&format!("delete {daemons}"));
 }
 
-fn a_cron_job_begins_jobs_unless_it_is_suspended(kubectl: &Kubectl) {
+pub(crate) fn a_suspended_cron_job_can_be_run_by_hand(cluster: &Cluster) {
+    let kubectl = cluster.kubectl("kubectl");
     let cron_job = r#"
 apiVersion: batch/v1
 kind: CronJob
@@ -194,19 +145,6 @@ spec:
     kubectl.with_input("apply -f -", cron_job);
     kubectl.ok("create job by-hand --from=cronjob/tick");
     kubectl.ok("wait --for=condition=complete job/by-hand --timeout=60s");
-    let begun = || {
-        let jobs = kubectl.read("get jobs -o jsonpath={.items[*].metadata.name}");
-        jobs.split_whitespace().filter(|name| name.starts_with("tick-")).map(str::to_owned).collect::<Vec<_>>()
-    };
-    // By now a second has passed many times.
-    assert_eq!(begun(), Vec::<String>::new());
-    let patch = r#"--patch={"spec":{"suspend":false}}"#;
-    kubectl.ok(&format!("patch cronjob tick --type=merge {patch}"));
-    let name = eventually_blocking(TIMEOUT, || begun().first().cloned().ok_or("none has begun"));
-    kubectl.ok(&format!("wait --for=condition=complete job/{name} --timeout=60s"));
-    eventually_blocking(TIMEOUT, || {
-        let status = kubectl.ok("get cronjob tick -o jsonpath={.status}");
-        let told = status.contains("lastScheduleTime") && status.contains("lastSuccessfulTime");
-        if told { Ok(()) } else { Err(status) }
-    });
+    let jobs = kubectl.read("get jobs -o name");
+    assert!(!jobs.contains("/tick-"), "{jobs}");
 }

@@ -87,6 +87,20 @@ async fn a_suspended_job_has_no_pods_and_begins_anew_when_it_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_job_that_fails_too_often_has_failed() {
+    let cluster = Fixture::start(NODE_GRACE_LONG, &["n1"]).await;
+    let spec = json!({"backoffLimit": 0, "completions": 2, "parallelism": 2, "template": template("image:fails")});
+    cluster.post(JOBS, &json!({"metadata": {"name": "doomed"}, "spec": spec})).await;
+
+    let status = ended(&cluster, &format!("{JOBS}/doomed"), "Failed").await["status"].clone();
+
+    let conditions = status["conditions"].as_array().unwrap();
+    let reasons: Vec<&str> = conditions.iter().filter_map(|condition| condition["reason"].as_str()).collect();
+    assert_eq!(reasons, ["BackoffLimitExceeded"; 2], "{status:#}");
+    assert_eq!(status["terminating"], 0, "{status:#}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_job_is_gone_some_time_after_its_end() {
     let cluster = Fixture::start(NODE_GRACE_LONG, &["n1"]).await;
     let spec = json!({"ttlSecondsAfterFinished": 1, "template": template("image:succeeds")});
@@ -137,17 +151,27 @@ async fn a_cron_job_begins_one_job_for_a_time() {
     };
     cluster.post(CRON_JOBS, &cron_job("asleep", json!({"suspend": true}))).await;
     cluster.post(CRON_JOBS, &cron_job("tick", json!({}))).await;
-    eventually(SOON, async || {
-        let status = cluster.get(&format!("{CRON_JOBS}/tick")).await["status"].clone();
-        if status["lastSuccessfulTime"].is_null() { Err(format!("{status:#}")) } else { Ok(()) }
-    })
-    .await;
+    let has_succeeded = async |name: &str| {
+        eventually(SOON, async || {
+            let status = cluster.get(&format!("{CRON_JOBS}/{name}")).await["status"].clone();
+            let has_both = status["lastScheduleTime"].is_string() && status["lastSuccessfulTime"].is_string();
+            if has_both { Ok(()) } else { Err(format!("{status:#}")) }
+        })
+        .await;
+    };
+    has_succeeded("tick").await;
     let jobs = cluster.get(JOBS).await["items"].as_array().cloned().unwrap_or_default();
     let names: Vec<&str> = jobs.iter().filter_map(|job| job["metadata"]["name"].as_str()).collect();
     assert!(!names.is_empty() && names.iter().all(|name| name.starts_with("tick-")), "{names:?}");
     let of_one: Vec<&Value> = jobs.iter().map(|job| &job["status"]["succeeded"]).collect();
     assert!(of_one.contains(&&json!(1)), "{of_one:?}");
-    cluster.delete(&format!("{CRON_JOBS}/tick")).await;
+
+    cluster.patch(&format!("{CRON_JOBS}/asleep"), &json!({"spec": {"suspend": false}})).await;
+    has_succeeded("asleep").await;
+
+    for name in ["asleep", "tick"] {
+        cluster.delete(&format!("{CRON_JOBS}/{name}")).await;
+    }
     cluster.none_left(JOBS).await;
 }
 
