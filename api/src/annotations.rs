@@ -9,9 +9,8 @@ mod table;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use apimachinery::duration;
+use apimachinery::{duration, names::dns1123_label};
 
-use crate::names::dns1123_label;
 use table::{SET_BY_USERS, Setting, Value, WRITTEN_BY_KONTIKI};
 
 const DOMAIN: &str = "kontiki.io";

@@ -3,15 +3,18 @@
 //! Types and kinds are `'static`, even when created at run time, so nothing has to count references. They are never
 //! freed, so they are kept small and interned: a [`Compiler`] creates nothing new for a CRD that is recreated or
 //! changes only its schema. Schemas are large and change often, so they are kept outside the kind, in a replaceable
-//! [`Slot`](crate::structural::Slot).
+//! [`Slot`](apimachinery::structural::Slot).
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use apimachinery::{
+    schema::{FieldDef, FieldKind, PatchStrategy, Topology, Type, TypeDef, types},
+    structural::{Property, Slot, Structural},
+};
+
 use crate::json_path::JsonPath;
-use crate::schema::{FieldDef, FieldKind, PatchStrategy, Topology, Type, TypeDef, types};
 use crate::strategy::custom::{Slots, Source};
 use crate::strategy::{ALL_VERBS, Generation, Kind, READ_AND_CHANGE, ScaleFields, Scope, SelectableField, Subresource};
-use crate::structural::{Property, Slot, Structural};
 use crate::table::{Column, age_column, name_column};
 use crate::validation_rules::Level;
 

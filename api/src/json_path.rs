@@ -3,8 +3,7 @@
 
 use std::{borrow::Cow, cmp::Ordering};
 
-use crate::object::Object;
-use crate::value::Node;
+use apimachinery::{object::Object, value::Node};
 
 /// The longest path. Filters nest, and reading them recurses.
 pub(crate) const BYTES_MAX: usize = 1024;
@@ -277,9 +276,12 @@ fn unquoted(text: &str) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
+    use apimachinery::{
+        codec::json::{Options, decode},
+        schema::types,
+    };
+
     use super::*;
-    use crate::json::{Options, decode};
-    use crate::schema::types;
 
     #[test]
     fn paths_lead_to_the_first_value() {

@@ -1,8 +1,8 @@
 //! The Kubernetes kinds as data: defaults, validation, patches, field ownership and table columns.
 //!
 //! Reading order: [`kind`] (what is special about a kind), [`groups`] (the built-in kinds), [`custom`] (kinds that users
-//! define), [`patch`] and [`managed_fields`] (how an object changes). What all kinds share is in `apimachinery` and is
-//! re-exported here. Everything is synchronous and does no I/O.
+//! define), [`patch`] and [`managed_fields`] (how an object changes). What all kinds share is in `apimachinery`.
+//! Everything is synchronous and does no I/O.
 
 pub mod annotations;
 pub mod custom;
@@ -21,16 +21,3 @@ mod meta;
 mod round_trip;
 mod strategy;
 mod validation_rules;
-
-pub use apimachinery::{
-    Map, Node, Object, Struct, clock,
-    codec::{json, protobuf, yaml},
-    cron, env, int_or_string, names, object, pod_resources, quantity, schema, selector, size, stored, structural, time,
-    validation, value, value as node, view,
-};
-pub use apimachinery::{back_off, facts};
-pub use groups::{
-    admissionregistration, apiextensions, apiregistration, apps, authentication, authorization, autoscaling, batch,
-    certificates, coordination, core, discovery, events, extensions, flowcontrol, networking, node as node_group,
-    policy, rbac, resource, scheduling, storage, storagemigration,
-};

@@ -1,13 +1,17 @@
-//! The limits on an object that is written: its [size](crate::size), its depth, and the lengths of its lists.
+//! The limits on an object that is written: its [size](apimachinery::size), its depth, and the lengths of its lists.
 //!
 //! Validation compares the items of many lists with each other, so lists are short unless [`LONG`] says otherwise. Add a list there
 //! only if the work on it grows no faster than its length. Lists in custom resources are limited by size alone.
 
-use crate::schema::{FieldDef, FieldKind, Type};
-use crate::size::Size;
+use apimachinery::{
+    Node, Object, Struct,
+    codec::json,
+    schema::{FieldDef, FieldKind, Type},
+    size::Size,
+    validation::{Errors, Path},
+};
+
 use crate::status::{Grouped, Reason, Status};
-use crate::validation::{Errors, Path};
-use crate::{Node, Object, Struct, json};
 
 /// The items of one list, or of one map of resources.
 pub const ITEMS_MAX: usize = 1000;
@@ -162,11 +166,12 @@ impl Lists {
 
 #[cfg(test)]
 mod tests {
+    use apimachinery::codec::json::Options;
+
     use super::*;
-    use crate::json::Options;
 
     fn pod(spec: &str) -> Object {
-        let ty = crate::schema::object_type("", "v1", "Pod").unwrap();
+        let ty = apimachinery::schema::object_type("", "v1", "Pod").unwrap();
         json::decode(ty, format!(r#"{{"spec": {{{spec}}}}}"#).as_bytes(), Options::CHECKED).unwrap().object
     }
 

@@ -5,10 +5,12 @@
 //! and gets a conflict when it changes another manager's field. Lists and maps are atomic, sets or keyed, as the schema
 //! says. Entries of other API versions are left unchanged.
 
-use crate::json;
-use crate::object::Object;
-use crate::value::{Node, Struct};
-use crate::view::{self, List, Unstructured, View as _, meta::v1::ManagedFieldsEntry};
+use apimachinery::{
+    codec::json,
+    object::Object,
+    value::{Node, Struct},
+    view::{self, List, Unstructured, View as _, meta::v1::ManagedFieldsEntry},
+};
 
 mod apply;
 mod compare;

@@ -1,13 +1,15 @@
 //! Helpers that copy and check `metadata` and immutable fields, for all kinds.
 
-use apimachinery::meta::json;
 pub(crate) use apimachinery::meta::{annotations_fit, check_annotations, check_labels, shown};
+use apimachinery::{
+    codec::json::{self, Options},
+    meta::json,
+    object::Object,
+    schema::{FieldDef, FieldKind, Type},
+    validation::{Errors, Path, Value, quoted},
+    value::{Node, Struct},
+};
 
-use crate::json::{self, Options};
-use crate::object::Object;
-use crate::schema::{FieldDef, FieldKind, Type};
-use crate::validation::{Errors, Path, Value, quoted};
-use crate::value::{Node, Struct};
 use crate::warnings::Warnings;
 
 /// Holds a CustomResourceDefinition back until its objects are gone.
@@ -24,7 +26,7 @@ pub(crate) fn copy(new: &mut Object, old: &Object, field: &str) {
 
 /// Makes the metadata of `new` that of `old`, but for what records the write itself.
 pub(crate) fn keep_all(new: &mut Object, old: &Object) {
-    let fields = crate::schema::types::META_V1_OBJECT_META.fields.iter().map(|field| field.name);
+    let fields = apimachinery::schema::types::META_V1_OBJECT_META.fields.iter().map(|field| field.name);
     for field in fields.filter(|field| !matches!(*field, "managedFields" | "resourceVersion")) {
         copy(new, old, field);
     }

@@ -6,9 +6,11 @@
 
 use serde_json::Value;
 
-use crate::json::{self, Decoded, Options, Problem};
-use crate::object::Object;
-use crate::size::{self, Size};
+use apimachinery::{
+    codec::json::{self, Decoded, Options, Problem},
+    object::Object,
+    size::{self, Size},
+};
 use untouched::Untouched;
 
 mod document;

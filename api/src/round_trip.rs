@@ -1,12 +1,18 @@
 //! Property tests: every built-in object survives a round trip through the codecs.
 
+use apimachinery::{
+    Map, Node, Object, Struct,
+    codec::{
+        json::{self, Options},
+        protobuf,
+    },
+    schema::{FieldKind, Type, types},
+    stored::{self, StoredObject},
+};
 use proptest::prelude::*;
 
-use crate::json::{self, Options};
 use crate::managed_fields::{FieldSet, Writer, apply, update};
-use crate::schema::{FieldKind, Type, types};
-use crate::stored::{self, StoredObject};
-use crate::{Map, Node, Object, Struct, patch, protobuf};
+use crate::patch;
 
 /// A supply of choices; runs dry into zeros, so that every supply makes an object.
 struct Entropy<'a>(std::slice::Iter<'a, u8>);

@@ -3,9 +3,8 @@
 //! One constructor per situation, with the code, reason, message and details that a Kubernetes API server gives, so
 //! that clients which look into details (kubectl, client-go, controllers) find what they expect.
 
+use apimachinery::validation::{Errors, quoted};
 use serde::Serialize;
-
-use crate::validation::{Errors, quoted};
 
 /// The machine-readable reason of a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -479,8 +478,9 @@ impl Status {
 
 #[cfg(test)]
 mod tests {
+    use apimachinery::validation::Path;
+
     use super::*;
-    use crate::validation::Path;
 
     fn check(status: &Status, want: &str) {
         assert_eq!(String::from_utf8(status.to_json()).unwrap(), want);

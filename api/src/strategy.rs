@@ -2,16 +2,17 @@
 //!
 //! Each [`Kind`] has one file, under `core/v1`, `apps/v1` and so on, and is listed in [`KINDS`](crate::kind::KINDS).
 
+use apimachinery::{
+    Struct, names,
+    object::Object,
+    schema::{self, Type, types},
+    validation::Errors,
+    view::{Unstructured, View as _, meta::v1::ObjectMeta},
+};
 use jiff::Timestamp;
 
-use crate::Struct;
 use crate::meta;
-use crate::names;
-use crate::object::Object;
-use crate::schema::{self, Type, types};
 use crate::table::{Column, Row, age_column, name_column};
-use crate::validation::Errors;
-use crate::view::{Unstructured, View as _, meta::v1::ObjectMeta};
 use crate::warnings::Warnings;
 
 pub(crate) mod custom;

@@ -4,11 +4,9 @@
 
 use std::fmt;
 
+use apimachinery::{object::Object, time};
 use jiff::Timestamp;
 use serde::Serialize;
-
-use crate::object::Object;
-use crate::time;
 
 /// One column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -139,7 +137,7 @@ impl Row {
 
     /// The cell of the AGE column.
     pub fn age(object: &Object, now: Timestamp) -> Cell {
-        Cell::Str(time::age(Some(crate::view::metadata(object).creation_timestamp().text()), now))
+        Cell::Str(time::age(Some(apimachinery::view::metadata(object).creation_timestamp().text()), now))
     }
 }
 

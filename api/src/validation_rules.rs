@@ -5,10 +5,9 @@
 
 use std::sync::OnceLock;
 
+use apimachinery::value::{Node, Struct};
 use cel::{Environment, Program, Schema, Shape, Type};
 use serde_json::Value;
-
-use crate::value::{Node, Struct};
 
 mod check;
 mod evaluate;

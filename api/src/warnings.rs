@@ -6,13 +6,14 @@
 use std::fmt;
 use std::net::IpAddr;
 
-use apimachinery::cidr::Cidr;
-
-use crate::names;
-use crate::quantity::Quantity;
-use crate::validation::{Path, quoted};
-use crate::value::{Map, Node, Struct};
-use crate::view::{List, View, core::v1::NodeSelectorRequirement};
+use apimachinery::{
+    cidr::Cidr,
+    names,
+    quantity::Quantity,
+    validation::{Path, quoted},
+    value::{Map, Node, Struct},
+    view::{List, View, core::v1::NodeSelectorRequirement},
+};
 
 /// Labels of nodes that have a newer name, or none.
 const OLD_NODE_LABELS: [(&str, &str); 8] = [
@@ -54,7 +55,7 @@ impl Warnings {
     pub fn say(&mut self, text: impl Into<String>) {
         // A response has room for 4 KiB of them.
         if self.0.len() < 1000 {
-            self.0.push(crate::size::clip(&text.into(), 8192).to_owned());
+            self.0.push(apimachinery::size::clip(&text.into(), 8192).to_owned());
         }
     }
 

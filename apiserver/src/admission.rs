@@ -6,7 +6,8 @@
 
 use std::sync::Arc;
 
-use api::{Object, kind::Kind, status::Status, stored::StoredObject, validation::Errors};
+use api::{kind::Kind, status::Status};
+use apimachinery::{Object, stored::StoredObject, validation::Errors};
 
 use crate::{
     access::authentication::service_account::TokenKeys, config::Config, error::Result, registry::storage::Storage,

@@ -7,9 +7,7 @@ use std::{
     time::Duration,
 };
 
-use api::env::Env;
-
-use apimachinery::cidr::Cidr;
+use apimachinery::{cidr::Cidr, env::Env};
 
 use crate::config::{dialer::NodeDialer, runtime_config::RuntimeConfig};
 

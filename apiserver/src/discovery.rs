@@ -14,11 +14,11 @@ pub(crate) mod version;
 
 use std::{collections::BTreeMap, net::SocketAddr};
 
-use api::{
-    kind::{Kind, Scope},
+use api::kind::{Kind, Scope};
+use apimachinery::{
+    collect::CollectMap as _,
     view::{Unstructured, View as _, meta::v1::APIResource},
 };
-use apimachinery::collect::CollectMap as _;
 use axum::body::Body;
 use axum::response::Response;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -183,7 +183,7 @@ pub(crate) fn path(
     }
     let document = documents.plain.get(path)?;
     if accepted(headers).next().is_some_and(|first| first == "application/yaml") {
-        let yaml = Document::new(api::yaml::from_json(document.body.to_vec()));
+        let yaml = Document::new(apimachinery::codec::yaml::from_json(document.body.to_vec()));
         return Some(yaml.answer("application/yaml", headers));
     }
     Some(document.answer("application/json", headers))

@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
 use http::Method;
-use kontiki::pki::{Authority, Leaf};
+use kontiki_pki::{Authority, Leaf};
 
 use super::api::Endpoint;
 
@@ -56,7 +56,7 @@ impl Ceiling {
         authority.issue(&leaf(true))?.save(folder, "server")?;
         let client = authority.issue(&leaf(false))?;
         let identity = Some((client.cert.as_bytes(), client.key.as_bytes()));
-        let tls = Arc::clone(&kontiki::client_tls(authority.cert().as_bytes(), identity)?).into();
+        let tls = Arc::clone(&client::tls::client_config(authority.cert().as_bytes(), identity)?).into();
         let port = testing::free_address().port();
         let process = crate::this_benchmark()?.args(["--ceiling", &port.to_string(), "--pki"]).arg(folder).spawn()?;
         let ceiling = Self { process, endpoint: Endpoint { address: ([127, 0, 0, 1], port).into(), tls } };

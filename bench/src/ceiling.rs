@@ -4,7 +4,7 @@ use std::{net::SocketAddr, path::Path, sync::LazyLock};
 
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
-use kontiki::pki::Pair;
+use kontiki_pki::Pair;
 use proto::{
     etcdserverpb::{
         CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,

@@ -10,10 +10,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use kontiki::{
-    EtcdAccess,
-    pki::{Authority, Leaf},
-};
+use kontiki_access::etcd::Access as EtcdAccess;
+use kontiki_pki::{Authority, Leaf};
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,

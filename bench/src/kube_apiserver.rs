@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use kontiki::pki::{Authority, Leaf};
+use kontiki_pki::{Authority, Leaf};
 use testing::{
     free_address,
     kubernetes::{self, Process},
@@ -155,5 +155,5 @@ fn certificates(folder: &Path) -> Result<TlsConnector> {
     let client = authority.issue(&administrator)?;
     client.save(folder, "client")?;
     let identity = Some((client.cert.as_bytes(), client.key.as_bytes()));
-    Ok(kontiki::client_tls(authority.cert().as_bytes(), identity)?.into())
+    Ok(client::tls::client_config(authority.cert().as_bytes(), identity)?.into())
 }

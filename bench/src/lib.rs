@@ -4,6 +4,9 @@
 //! On a small shared machine, ratios within a run and CPU time per operation mean more than absolute figures. The
 //! *ceiling* is a server on the same stack that does no work; the disk's ceiling is sequential appends with fdatasync.
 
+// The product's allocator. The crate is linked only if it is named.
+use kontiki_allocator as _;
+
 pub mod api;
 pub mod api_admission;
 pub mod api_ceiling;

@@ -9,7 +9,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use kontiki::{EtcdAccess, pki::Pair};
+use kontiki_access::etcd::Access as EtcdAccess;
+use kontiki_pki::Pair;
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,

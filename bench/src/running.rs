@@ -8,7 +8,7 @@
 use std::{fs, path::Path};
 
 use anyhow::{Context as _, Result, bail};
-use kontiki::EtcdAccess;
+use kontiki_access::etcd::Access as EtcdAccess;
 use nix::sys::signal::Signal;
 
 use super::server::Members;

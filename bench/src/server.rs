@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
-use kontiki::EtcdAccess;
+use kontiki_access::etcd::Access as EtcdAccess;
 use nix::sys::signal::Signal;
 use proto::etcdserverpb::{RangeRequest, StatusRequest, maintenance_client::MaintenanceClient};
 use tonic::transport::Channel;

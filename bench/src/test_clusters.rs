@@ -3,7 +3,7 @@
 use std::{fs, net::SocketAddr, path::Path};
 
 use anyhow::Result;
-use kontiki::pki::Pair;
+use kontiki_pki::Pair;
 use test_cluster::{Cluster, stock::Stock};
 
 use crate::api::Endpoint;
@@ -37,6 +37,6 @@ pub fn master_pids(cluster: &Cluster) -> Vec<i32> {
 pub(crate) fn administrator(address: SocketAddr, pki: &Path, ca_file: &str) -> Result<Endpoint> {
     let ca = fs::read(pki.join(ca_file))?;
     let admin = Pair::load(pki, "admin")?;
-    let tls = kontiki::client_tls(&ca, Some((admin.cert.as_bytes(), admin.key.as_bytes())))?;
+    let tls = client::tls::client_config(&ca, Some((admin.cert.as_bytes(), admin.key.as_bytes())))?;
     Ok(Endpoint { address, tls: tls.into() })
 }

@@ -33,7 +33,6 @@ use std::{
     time::Duration,
 };
 
-use api::env::InjectedBug;
 use apiserver::{MASTERS, UserInfo};
 use http::Method;
 use store::{Limits, Store};
@@ -47,6 +46,7 @@ use crate::{
     run::{Leaders, in_simulated_time, observe, within},
     truth::{Story, Truth},
 };
+use apimachinery::env::InjectedBug;
 use client::{Answer, Client};
 use faults::{Injected, Schedule, Victims};
 use invariants::Evidence;

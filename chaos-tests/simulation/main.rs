@@ -1,5 +1,8 @@
 //! Deterministic simulation of the store and the control plane: one process, with a simulated network, disk and clock.
 
+// The product's allocator. The crate is linked only if it is named.
+use kontiki_allocator as _;
+
 mod blackout;
 mod cluster;
 mod control_plane;

@@ -18,12 +18,12 @@ use std::{
     time::Duration,
 };
 
-use api::env::InjectedBug;
 use store::Start;
 use tokio_util::sync::CancellationToken;
 use turmoil::Sim;
 
 use crate::{rng::Rng, seeds::is_slow};
+use apimachinery::env::InjectedBug;
 use master::{MASTERS, Machine, join, name};
 use users::Seen;
 

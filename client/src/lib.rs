@@ -39,14 +39,11 @@ pub mod tunnel;
 mod unrepaired;
 pub mod work_queue;
 
-pub use apimachinery::percent::encode as percent_encode;
 pub use balancer::Balancer;
 pub use cache::{Cache, Key};
-pub use client_base::{http1, http2};
 pub use compat::{local_storage, storage_tasks, volume_backup};
 pub use connection::{Dial, Socket};
 pub use event_recorder::EventRecorder;
-pub use kontiki_api::shared_storage;
 pub use kube_client::Identity;
 pub use kubeconfig::Kubeconfig;
 pub use masters::Masters;

@@ -9,17 +9,15 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apimachinery::back_off::BackOff;
 use apimachinery::codec::json;
 use apimachinery::env::Env;
 use apimachinery::stored::StoredObject;
+use apimachinery::{back_off::BackOff, percent};
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use http_body_util::BodyExt;
 use serde::Deserialize;
 use tokio::time::timeout;
-
-use crate::percent_encode;
 
 pub mod wire;
 
@@ -287,7 +285,7 @@ impl Watcher {
             let mut query = format!("limit={PAGE_OBJECTS}");
             if let Some(token) = &continue_token {
                 query.push_str("&continue=");
-                query.push_str(&percent_encode(token));
+                query.push_str(&percent::encode(token));
             }
             let page =
                 get(&self.client, &self.selection, &query).await?.collect().await.map_err(Error::Body)?.to_bytes();
@@ -394,7 +392,7 @@ async fn get(client: &kube::Client, selection: &Selection, query: &str) -> Resul
     target.push_str(query);
     for (name, value) in [("labelSelector", &selection.labels), ("fieldSelector", &selection.fields)] {
         if let Some(value) = value {
-            target.push_str(&format!("&{name}={}", percent_encode(value)));
+            target.push_str(&format!("&{name}={}", percent::encode(value)));
         }
     }
     let request =

@@ -203,7 +203,7 @@ impl CsiVolume {
     pub fn attached_as(spec: &core::PersistentVolumeSpec) -> Option<Self> {
         let is_single_node = AccessModes::of(spec.access_modes.as_deref().unwrap_or_default()).is_single_node();
         match (&spec.csi, &spec.iscsi) {
-            (Some(csi), _) if is_single_node || csi.driver != crate::shared_storage::DRIVER => {
+            (Some(csi), _) if is_single_node || csi.driver != kontiki_api::shared_storage::DRIVER => {
                 Some(Self { driver: csi.driver.clone(), handle: csi.volume_handle.clone() })
             }
             // Without the portal: a target can have several.
@@ -216,7 +216,7 @@ impl CsiVolume {
 
     /// Whether no driver attaches it, so that a VolumeAttachment alone gives it to a node.
     pub fn is_built_in(&self) -> bool {
-        [ISCSI_ATTACHER, crate::shared_storage::DRIVER].contains(&self.driver.as_str())
+        [ISCSI_ATTACHER, kontiki_api::shared_storage::DRIVER].contains(&self.driver.as_str())
     }
 
     /// Its name in a node's `volumesInUse` and `volumesAttached`.

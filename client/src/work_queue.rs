@@ -15,7 +15,7 @@ use self::fair_queue::FairQueue;
 
 mod fair_queue;
 
-pub use apimachinery::back_off::BackOff;
+use apimachinery::back_off::BackOff;
 
 /// The queue. Cheap to clone; clones share it.
 pub struct WorkQueue<T> {

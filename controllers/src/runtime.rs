@@ -249,7 +249,7 @@ async fn watch_the_clock(acting: Arc<Acting>, mut quorum: Option<watch::Receiver
 /// The path of an object or of one of its subresources.
 fn object_path(resource: &Resource, key: &Key, subresource: &str) -> String {
     let slash: Cow<'_, str> = if subresource.is_empty() { "".into() } else { format!("/{subresource}").into() };
-    format!("{}/{}{slash}", resource.path(&key.namespace), client::percent_encode(&key.name))
+    format!("{}/{}{slash}", resource.path(&key.namespace), apimachinery::percent::encode(&key.name))
 }
 
 #[cfg(test)]

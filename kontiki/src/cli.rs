@@ -180,7 +180,7 @@ enum Command {
 
 /// Runs the command line; returns the process's exit code.
 pub fn main() -> ExitCode {
-    node_agent::use_builtin_name_services();
+    sys::name_service::use_builtin_name_services();
     let mut line: Vec<_> = std::env::args_os().collect();
     let is_started_as = |name: &&str| line.first().is_some_and(|program| Path::new(program).ends_with(name));
     if let Some(name) = envtest::PROGRAMS.into_iter().find(is_started_as) {
@@ -276,9 +276,9 @@ fn run(command: Command) -> Result<bool> {
             kontiki_master::run(*args)
         }
         Command::Image(args) => image::run(&args, &mut say),
-        Command::NodeDns => node_agent::serve_dns().map_err(Into::into),
+        Command::NodeDns => node_agent_network::dns::process::run().map_err(Into::into),
         Command::NodeWireguard { device, socket } => {
-            node_agent::network::wireguard::serve(&device, &socket).map_err(Into::into)
+            node_agent_network::network::wireguard::serve(&device, &socket).map_err(Into::into)
         }
         Command::Agent(mut args) => {
             args.options.network.dns_program = Some("/proc/self/exe".into());

@@ -1,7 +1,7 @@
 //! The node agent: the kubelet, which drives the container runtime and the node's network.
 //!
 //! [`run`] registers a Node, renews its Lease, and runs the pods that are bound to it. [`clean_up`] removes everything
-//! that the agent created on the machine. `pod/plan.rs` decides, and [`runtime`] executes.
+//! that the agent created on the machine. `pod/plan.rs` decides, and [`node_agent_runtime`] executes.
 //!
 //! Pods outlive the agent, and the next agent adopts them, from its checkpoint while no master responds. A node is Ready only after it has run a container. A missing
 //! image or volume is reported in an Event.
@@ -34,22 +34,13 @@ pub use base::checkpoint::remove_checkpoint;
 pub use base::config::{Config, ServerTls};
 pub use base::metrics::{record_api_request, record_certificate};
 pub use base::options::{
-    EvictionOptions, EvictionOptions as ProtectionOptions, ImageOptions, LocalMaster, NetworkOptions, Options,
-    PodValidator, SecurityOptions, ServiceOptions,
+    EvictionOptions, ImageOptions, LocalMaster, NetworkOptions, Options, PodValidator, SecurityOptions, ServiceOptions,
 };
 pub use devices::DEVICES_UNAVAILABLE;
 pub use node::image_gc::prune::prune_images;
 pub use node::status::STARTING;
 pub use node::status::plugins::NETWORK_PLUGIN_NOT_READY;
-pub use node_agent_network::cni::remove_names as remove_cni_names;
-pub use node_agent_network::dns::process::run as serve_dns;
-pub use node_agent_network::network::{self, PodRouting};
-pub use node_agent_network::reachability::NODE_UNREACHABLE;
-pub use node_agent_network::service_proxy::{Destinations, observe_services};
-pub use node_agent_runtime::self_test::test_runtime;
-pub use node_agent_runtime::{cgroup, image, runtime};
 pub use pod::container_logs::layout::VAR_LOG;
 pub use run::{RunError, clean_up, run, run_with};
 pub use server::ServeError;
-pub use sys::name_service::use_builtin_name_services;
 pub use volumes::{KUBELET_DIR, LocalVolumes, detach_loop_devices};

@@ -1,15 +1,18 @@
 //! Typed access to the fields of a CustomResourceDefinition.
 
-use serde_json::Value;
-
-use crate::names::compare_versions;
-use crate::object::Object;
-use crate::value::Struct;
-use crate::view::apiextensions::v1::{
-    CustomResourceDefinition, CustomResourceDefinitionSpec, CustomResourceDefinitionStatus,
-    CustomResourceDefinitionVersion,
+use apimachinery::{
+    names::compare_versions,
+    object::Object,
+    value::Struct,
+    view::{
+        Any, View as _,
+        apiextensions::v1::{
+            CustomResourceDefinition, CustomResourceDefinitionSpec, CustomResourceDefinitionStatus,
+            CustomResourceDefinitionVersion,
+        },
+    },
 };
-use crate::view::{Any, View as _};
+use serde_json::Value;
 
 /// A definition.
 #[derive(Clone, Copy, Debug)]

@@ -1,9 +1,12 @@
+use apimachinery::{
+    codec::json::{self, Options, Problem},
+    object::Object,
+};
+
 use super::*;
-use crate::apiextensions::v1::custom_resource_definition::KIND as DEFINITION;
+use crate::groups::apiextensions::v1::custom_resource_definition::KIND as DEFINITION;
 use crate::groups::kinds::testing::{defaulted, now};
-use crate::json::{self, Options, Problem};
 use crate::managed_fields::{Writer, apply, update};
-use crate::object::Object;
 use crate::patch;
 use crate::table::Cell;
 
@@ -68,7 +71,7 @@ fn cron_tab() -> &'static Kind {
 }
 
 fn read(kind: &Kind, yaml: &str) -> Object {
-    let text = crate::yaml::to_json(yaml).unwrap();
+    let text = apimachinery::codec::yaml::to_json(yaml).unwrap();
     let mut object = json::decode(kind.ty, &text, Options { check: true, keep_zeros: false }).unwrap().object;
     object.api_version = kind.api_version().into();
     object.kind = kind.kind.into();

@@ -1,10 +1,11 @@
 //! Validation of the standard condition type, `metav1.Condition`.
 
-use crate::names;
-use crate::object::Object;
-use crate::validation::{Errors, Path};
-use crate::view::meta::v1::Condition;
-use crate::view::{List, Unstructured, View as _};
+use apimachinery::{
+    names,
+    object::Object,
+    validation::{Errors, Path},
+    view::{List, Unstructured, View as _, meta::v1::Condition},
+};
 
 const REASON_MAX: usize = 1024;
 const MESSAGE_MAX: usize = 32 * 1024;

@@ -1,9 +1,12 @@
 //! Checks of fields that an update must not change.
 
+use apimachinery::{
+    object::Object,
+    validation::{Errors, Path, Value},
+    view::{Unstructured, View as _},
+};
+
 use crate::meta::{IMMUTABLE, check_immutable, shown};
-use crate::object::Object;
-use crate::validation::{Errors, Path, Value};
-use crate::view::{Unstructured, View as _};
 
 /// Reports any change of the spec.
 pub(super) fn check_spec(new: &Object, old: &Object, errors: &mut Errors) {

@@ -1,10 +1,12 @@
 //! The table of all built-in kinds that are served as resources.
 
-use crate::strategy::Kind;
 use crate::{
-    admissionregistration, apiextensions, apiregistration, apps, authentication, authorization, autoscaling, batch,
-    certificates, coordination, core, discovery, events, extensions, flowcontrol, networking, node_group, policy, rbac,
-    resource, scheduling, storage, storagemigration,
+    groups::{
+        admissionregistration, apiextensions, apiregistration, apps, authentication, authorization, autoscaling, batch,
+        certificates, coordination, core, discovery, events, extensions, flowcontrol, networking, node, policy, rbac,
+        resource, scheduling, storage, storagemigration,
+    },
+    strategy::Kind,
 };
 
 mod versions;
@@ -82,7 +84,7 @@ pub static KINDS: &[&Kind] = &[
     &networking::v1::ip_address::KIND,
     &networking::v1::network_policy::KIND,
     &networking::v1::service_cidr::KIND,
-    &node_group::v1::runtime_class::KIND,
+    &node::v1::runtime_class::KIND,
     &policy::v1::pod_disruption_budget::KIND,
     &rbac::v1::cluster_role_binding::KIND,
     &rbac::v1::cluster_role::KIND,

@@ -1,14 +1,13 @@
 //! Server-side apply.
 
+use apimachinery::{object::Object, schema::FieldDef, value::Struct};
+
 use super::compare::compare;
 use super::field_set::FieldSet;
 use super::{
     Entry, Operation, UNOWNED_METADATA, Writer, entries_of, last_applied, merge, read, remove_entries, strip, update,
     write,
 };
-use crate::object::Object;
-use crate::schema::FieldDef;
-use crate::value::Struct;
 
 /// Owner of everything an object had before the first apply to it, where nobody was recorded.
 const BEFORE_FIRST_APPLY: &str = "before-first-apply";
@@ -216,7 +215,8 @@ fn conflicts<'e>(others: impl Iterator<Item = &'e Entry>, wanted: &FieldSet) -> 
         let manager = describe(entry);
         common.for_each_path(&mut |path| {
             if found.len() < CONFLICTS_MAX {
-                let [manager, field] = [&manager, path].map(|text| crate::size::clip(text, CONFLICT_BYTES).to_owned());
+                let [manager, field] =
+                    [&manager, path].map(|text| apimachinery::size::clip(text, CONFLICT_BYTES).to_owned());
                 found.push(Conflict { manager, field });
             }
         });

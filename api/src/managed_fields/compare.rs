@@ -3,13 +3,16 @@
 //! A field that Go always serializes counts as present, so ownership does not depend on whether a zero value was
 //! written explicitly.
 
+use apimachinery::{
+    codec::json::{absent_is_omitted, omitted},
+    schema::{FieldDef, FieldKind, Topology},
+    value::{Map, Node, Struct},
+};
+
 use super::Entry;
 use super::field_set::FieldSet;
 use super::open;
 use super::path_element::PathElement;
-use crate::json::{absent_is_omitted, omitted};
-use crate::schema::{FieldDef, FieldKind, Topology};
-use crate::value::{Map, Node, Struct};
 
 /// The changed paths.
 #[derive(Debug, Default)]

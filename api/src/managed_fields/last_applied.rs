@@ -3,13 +3,15 @@
 //! An apply by kubectl does not conflict with fields set by client-side apply, and keeps the annotation current so that
 //! client-side apply still works. Other field managers get neither behaviour (KEP-555).
 
+use apimachinery::{
+    codec::json::{self, Options},
+    object::Object,
+};
 use serde_json::Value;
 
 use super::compare::compare;
 use super::{FieldSet, Writer, merge};
-use crate::json::{self, Options};
 use crate::meta;
-use crate::object::Object;
 
 pub(super) const ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// The manager of kubectl's server-side applies, unless it is told another one.
@@ -41,7 +43,10 @@ pub fn renew_last_applied(manager: &str, object: &mut Object, config: &[u8]) {
     if manager != KUBECTL || object.annotation(ANNOTATION).is_none_or(str::is_empty) {
         return;
     }
-    let Ok(mut config) = crate::json::to_exact_value(config, crate::json::VALUE_DEPTH) else { return };
+    let Ok(mut config) = apimachinery::codec::json::to_exact_value(config, apimachinery::codec::json::VALUE_DEPTH)
+    else {
+        return;
+    };
     if let Some(annotations) = config.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
         annotations.remove(ANNOTATION);
     }

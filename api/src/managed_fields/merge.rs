@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use apimachinery::{
+    schema::{FieldDef, FieldKind, Topology, Type},
+    value::{Map, Node, Struct},
+};
+
 use super::field_set::FieldSet;
 use super::open;
 use super::path_element::PathElement;
-use crate::schema::{FieldDef, FieldKind, Topology, Type};
-use crate::value::{Map, Node, Struct};
 
 /// The paths that a configuration sets. `Err` names a list element that it has twice.
 pub(super) fn paths(value: &Struct) -> Result<FieldSet, String> {

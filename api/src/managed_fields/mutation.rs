@@ -1,10 +1,13 @@
 //! Merges the apply configuration of a MutatingAdmissionPolicy into an object. No ownership is recorded.
 
+use apimachinery::{
+    object::Object,
+    schema::FieldKind,
+    structural::{ListType, Structural},
+    value::{Node, Struct},
+};
+
 use super::merge;
-use crate::object::Object;
-use crate::schema::FieldKind;
-use crate::structural::{ListType, Structural};
-use crate::value::{Node, Struct};
 
 /// The error names at most so many paths.
 const PATHS_MAX: usize = 20;

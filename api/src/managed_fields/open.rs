@@ -3,12 +3,15 @@
 //! The schema says which members are fields, which lists are sets or keyed, and which maps are atomic. By default maps
 //! are granular and lists are atomic, as in upstream's deduced types.
 
+use apimachinery::{
+    structural::{ListType, Structural},
+    value::{Map, Node},
+};
+
 use super::compare::{Changes, Own, leaf, list_changes, map_changes};
 use super::field_set::FieldSet;
 use super::merge::{merge_elements, merge_maps};
 use super::path_element::{PathElement, Scalar};
-use crate::structural::{ListType, Structural};
-use crate::value::{Map, Node};
 
 type Schema<'s> = Option<&'s Structural>;
 

@@ -3,9 +3,11 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-use crate::json;
-use crate::schema::{FieldKind, Topology};
-use crate::value::{Node, Struct};
+use apimachinery::{
+    codec::json,
+    schema::{FieldKind, Topology},
+    value::{Node, Struct},
+};
 
 /// A scalar that tells list elements apart.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

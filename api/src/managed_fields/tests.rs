@@ -1,7 +1,9 @@
+use apimachinery::{
+    codec::json::Options,
+    schema::{Type, types},
+};
+
 use super::*;
-use crate::json::Options;
-use crate::schema::Type;
-use crate::schema::types;
 
 mod last_applied;
 mod omission;

@@ -1,10 +1,13 @@
 //! Ownership after a create, an update or a plain patch.
 
+use apimachinery::{
+    object::Object,
+    value::Struct,
+    view::{Unstructured, View as _},
+};
+
 use super::compare::compare;
 use super::{Entry, FieldSet, Operation, Writer, entries_of, is_reset, read, strip, write};
-use crate::object::Object;
-use crate::value::Struct;
-use crate::view::{Unstructured, View as _};
 
 /// More managers by update than this are merged into one, oldest first, so that ownership stays bounded.
 const UPDATE_MANAGERS_MAX: usize = 10;

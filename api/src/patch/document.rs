@@ -2,10 +2,10 @@
 
 use std::borrow::Cow;
 
+use apimachinery::codec::json::{self, Problem, Scanner};
 use serde_json::{Map, Value};
 
 use super::Error;
-use crate::json::{self, Problem, Scanner};
 
 /// Patches nest at most this deep; the deepest built-in type needs less than 30.
 pub(super) const DEPTH_MAX: usize = 200;
@@ -35,7 +35,7 @@ enum Step<'a> {
 impl Reader<'_, '_> {
     fn path_text(&self) -> String {
         let text = |(at, step): (usize, &Step<'_>)| match step {
-            Step::Key(key) => format!("{}{}", if at == 0 { "" } else { "." }, crate::size::clip(key, KEY_BYTES)),
+            Step::Key(key) => format!("{}{}", if at == 0 { "" } else { "." }, apimachinery::size::clip(key, KEY_BYTES)),
             Step::Index(index) => format!("[{index}]"),
         };
         self.path.iter().enumerate().map(text).collect()

@@ -1,10 +1,10 @@
 //! JSON patch (RFC 6902), as lenient as Kubernetes: negative indexes count from the end of a list, and a missing field
 //! can be replaced.
 
+use apimachinery::size::Size;
 use serde_json::Value;
 
 use super::{Error, JSON_PATCH_OPERATIONS_MAX, document::DEPTH_MAX, over_limit};
-use crate::size::Size;
 
 /// What `copy` operations may add in total, so that a small patch cannot make a huge object.
 const COPIED_BYTES_MAX: usize = 3 * 1024 * 1024;

@@ -7,10 +7,10 @@
 
 use std::collections::HashSet;
 
+use apimachinery::schema::{FieldKind, PatchStrategy, Type};
 use serde_json::{Map, Value};
 
 use super::{Error, over_limit};
-use crate::schema::{FieldKind, PatchStrategy, Type};
 
 mod list;
 

@@ -1,5 +1,6 @@
+use apimachinery::schema::types;
+
 use super::*;
-use crate::schema::types;
 
 fn pod(spec: &str) -> Object {
     let text =

@@ -2,10 +2,10 @@
 //!
 //! That covers the object's own members and those of its metadata. A patch of a pod's status thus skips the spec and the managed fields.
 
+use apimachinery::codec::json::Scanner;
 use serde_json::{Map, Value};
 
 use super::Error;
-use crate::json::Scanner;
 
 type Fields = Map<String, Value>;
 

@@ -1,19 +1,21 @@
 //! What the kind of a custom resource has in place of hooks: a schema, validation rules and printer columns.
 
+use apimachinery::{
+    object::Object,
+    schema::{FieldDef, FieldKind},
+    size::{Size, clip},
+    structural::{Slot, default_within, drop_nulls, prune, validate, validate_root},
+    time,
+    validation::{ErrorType, Errors, Path},
+    value::{Node, Struct},
+};
 use arc_swap::ArcSwapOption;
 use jiff::Timestamp;
 
 use crate::json_path::JsonPath;
 use crate::meta;
-use crate::object::Object;
-use crate::schema::{FieldDef, FieldKind};
-use crate::size::{Size, clip};
-use crate::structural::{Slot, default_within, drop_nulls, prune, validate, validate_root};
 use crate::table::{Cell, Row};
-use crate::time;
-use crate::validation::{ErrorType, Errors, Path};
 use crate::validation_rules::{self, RuleHost, members};
-use crate::value::{Node, Struct};
 
 /// A cell of a table shows so much of a value.
 const CELL_BYTES: usize = 16 * 1024;

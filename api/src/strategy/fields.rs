@@ -1,8 +1,11 @@
 //! Evaluates field selectors on a stored object's header, without decoding the object.
 
+use apimachinery::{
+    selector::{FieldSelector, SelectorError},
+    stored::Header,
+};
+
 use super::Kind;
-use crate::selector::{FieldSelector, SelectorError};
-use crate::stored::Header;
 
 /// A field that field selectors can name, besides `metadata.name` and `metadata.namespace`.
 #[derive(Clone, Copy, Debug)]
@@ -83,7 +86,8 @@ impl FieldFilter {
                 Source::Field { index, fallback: find(field.fallback), absent: field.absent }
             }),
         };
-        let term = |term: &crate::selector::FieldTerm| (source(&term.field), term.equal, term.value.as_str().into());
+        let term =
+            |term: &apimachinery::selector::FieldTerm| (source(&term.field), term.equal, term.value.as_str().into());
         Ok(Self { terms: selector.terms().iter().map(term).collect() })
     }
 

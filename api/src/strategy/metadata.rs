@@ -1,12 +1,15 @@
 //! The checks of `metadata` that run on every create and update.
 
+use apimachinery::{
+    names,
+    object::Object,
+    validation::{Errors, Path, Value, quoted},
+    value::Node,
+    view::{meta::v1::OwnerReference, metadata},
+};
+
 use super::Kind;
 use crate::meta::{IMMUTABLE, check_annotations, check_distinct, check_labels, check_ratcheted};
-use crate::names;
-use crate::object::Object;
-use crate::validation::{Errors, Path, Value, quoted};
-use crate::value::Node;
-use crate::view::{meta::v1::OwnerReference, metadata};
 
 /// The names and sizes of an object's metadata.
 pub(super) fn check(kind: &Kind, object: &Object, errors: &mut Errors) {
@@ -83,7 +86,7 @@ fn check_common(kind: &Kind, object: &Object, path: &Path<'_>, errors: &mut Erro
 fn check_owners(object: &Object, path: &Path<'_>, errors: &mut Errors) {
     let owners = metadata(object).owner_references();
     for owner in owners {
-        let (group, version) = crate::schema::split_api_version(owner.api_version());
+        let (group, version) = apimachinery::schema::split_api_version(owner.api_version());
         if version.is_empty() || version.contains('/') {
             errors.invalid(&path.field("apiVersion"), owner.api_version(), "version must not be empty");
         }

@@ -1,9 +1,12 @@
 //! The two fields that name a pod's service account: `serviceAccountName` and the older `serviceAccount`.
 
+use apimachinery::{
+    object::Object,
+    value::{Node, Struct},
+    view::{View as _, core::v1::PodSpec},
+};
+
 use super::copy_field;
-use crate::object::Object;
-use crate::value::{Node, Struct};
-use crate::view::{View as _, core::v1::PodSpec};
 
 /// The service account, under either name of its field.
 pub(crate) fn service_account(spec: &Struct) -> &str {

@@ -1,11 +1,14 @@
 //! Create and update validation of any kind.
 
+use apimachinery::{
+    object::Object,
+    validation::{Errors, Path},
+    value::Node,
+};
+
 use super::{Kind, metadata};
 use crate::meta::check_ratcheted;
-use crate::object::Object;
-use crate::validation::{Errors, Path};
 use crate::validation_rules::RuleHost;
-use crate::value::Node;
 
 /// A count that the scale subresource shows has to fit a Scale, whatever the schema allows.
 fn check_replicas(path: &str, new: &Object, old: Option<&Object>, errors: &mut Errors) {

@@ -4,12 +4,14 @@
 use std::cell::Cell;
 use std::cmp::Reverse;
 
+use apimachinery::{
+    structural,
+    validation::{ErrorType, Errors, Path, Value as Shown},
+};
 use serde_json::Value;
 
 use super::types::{REQUEST_BYTES, limit};
 use super::{Level, OLD_SELF, Rule, entries, evaluate, field_path, properties, text};
-use crate::structural;
-use crate::validation::{ErrorType, Errors, Path, Value as Shown};
 
 /// The highest estimate of one rule for all values that it applies to.
 const RULE_COST_MAX: u64 = 10_000_000;

@@ -5,13 +5,15 @@
 use std::cell::{Cell, LazyCell};
 use std::collections::BTreeMap;
 
+use apimachinery::{
+    object::Object,
+    validation::{ErrorType, Errors, Path, Value as Shown, quoted},
+    value::Node,
+};
 use cel::limits::{EXPRESSION_COST, REQUEST_COST};
 use cel::{Activation, Arena, ErrorKind, ListKind, Program, Schema, Shape, Value};
 
 use super::{Compiled, Level, OLD_SELF, Rule};
-use crate::object::Object;
-use crate::validation::{ErrorType, Errors, Path, Value as Shown, quoted};
-use crate::value::Node;
 
 /// Rules that cost more than this, about a millisecond, are run again through [`RuleHost::run_long`].
 const QUICK_COST: u64 = 20_000;
@@ -383,7 +385,7 @@ impl Scope<'_> {
 fn key(keys: &[Box<str>], item: &Node) -> Vec<u8> {
     let mut text = Vec::new();
     for value in keys.iter().map(|key| item.get(key).unwrap_or(&Node::Null)) {
-        crate::json::write_node(&mut text, &crate::schema::FieldKind::Raw, value);
+        apimachinery::codec::json::write_node(&mut text, &apimachinery::schema::FieldKind::Raw, value);
         text.push(b',');
     }
     text

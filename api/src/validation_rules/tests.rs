@@ -2,15 +2,17 @@
 
 use std::cell::{Cell, RefCell};
 
+use apimachinery::{
+    codec::json::{self, Options},
+    object::Object,
+    validation::{Errors, Path},
+};
 use serde_json::{Value, json};
 
 use super::{Checker, Level, RuleHost};
 use crate::custom::tests::established;
 use crate::custom::{Compiler, Definition};
-use crate::json::{self, Options};
-use crate::object::Object;
 use crate::strategy::Kind;
-use crate::validation::{Errors, Path};
 
 /// The root schema for this schema of `spec` with these rules.
 fn schema(mut spec: Value, rules: &[&str]) -> Value {
@@ -72,7 +74,7 @@ fn a_rule_that_is_too_long_deep_or_costly_is_refused_when_written() {
         ("lists.range(self[0]).size() > 0", "estimated rule cost exceeds budget"),
     ] {
         let errors = check(&schema(integers(1000), &[rule])).to_string();
-        assert!(errors.contains(part), "{part}: {}", crate::size::clip(&errors, 300));
+        assert!(errors.contains(part), "{part}: {}", apimachinery::size::clip(&errors, 300));
     }
     let many = check(&schema(integers(1000), &["self.all(a, self.all(b, a <= b))"; 30])).to_string();
     assert!(many.contains("cost total for entire OpenAPIv3 schema") && !many.contains("estimated rule cost exceeds"));
@@ -100,7 +102,7 @@ fn a_stored_rule_is_stopped_at_its_limits() {
 fn rules_that_cost_nothing_count_towards_the_budget() {
     let level = Level::of(&schema(json!({ "type": "integer" }), &["true"; 11])).unwrap();
     let (value, spent) =
-        (crate::structural::json_node(&json!({ "spec": 1 })), Cell::new(cel::limits::REQUEST_COST - 10));
+        (apimachinery::structural::json_node(&json!({ "spec": 1 })), Cell::new(cel::limits::REQUEST_COST - 10));
     let mut errors = Errors::new();
     super::evaluate::validate_default(&level, &value, None, &Path::Root, &spent, &mut errors);
     assert!(errors.to_string().contains("running out of cost budget"), "{errors}");

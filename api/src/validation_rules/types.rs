@@ -117,7 +117,7 @@ impl Reader {
         }
         let string = json!({"type": "string"});
         // Only the name of the custom resource itself has to be a DNS subdomain.
-        let object_name = json!({"type": "string", "maxLength": is_root.then_some(crate::names::SUBDOMAIN_MAX)});
+        let object_name = json!({"type": "string", "maxLength": is_root.then_some(apimachinery::names::SUBDOMAIN_MAX)});
         let metadata = json!({"type": "object", "properties": {"name": object_name, "generateName": object_name}});
         for (property, schema) in [("apiVersion", &string), ("kind", &string), ("metadata", &metadata)] {
             fields.retain(|(own, _)| *own != property);

@@ -1,7 +1,9 @@
 //! Objects with every field of the tables filled.
 
-use api::schema::{FieldKind, Type, object_type, split_api_version};
-use api::{Map, Node, Object, Struct};
+use apimachinery::{
+    Map, Node, Object, Struct,
+    schema::{FieldKind, Type, object_type, split_api_version},
+};
 
 /// An object with all fields but `without` (as `Type.field`); types that contain themselves are filled once.
 pub(crate) fn object(api_version: &str, kind: &str, without: &[&str]) -> Object {

@@ -1,6 +1,6 @@
 //! JSON through `k8s-openapi` and back.
 
-use api::json::{self, Options};
+use apimachinery::codec::json::{self, Options};
 use k8s_openapi::serde::Serialize;
 use k8s_openapi::serde::de::DeserializeOwned;
 use serde_json::Value;

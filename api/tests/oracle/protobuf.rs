@@ -1,6 +1,6 @@
 //! Protobuf through `k8s-pb` and back.
 
-use api::{Node, Struct, protobuf};
+use apimachinery::{Node, Struct, codec::protobuf};
 use prost::Message;
 
 use crate::fill;
@@ -70,13 +70,14 @@ fn differences(ours: &Struct, theirs: &Struct, lost: &mut Vec<String>) {
 
 #[test]
 fn messages_of_every_type_survive_and_take_fields_in_any_order() {
-    for (name, ty) in api::schema::all_types() {
+    for (name, ty) in apimachinery::schema::all_types() {
         for value in [Struct::new(ty), fill::structure(ty)] {
             let bytes = protobuf::encode_message(&value);
             let read = protobuf::decode_message(ty, &bytes).unwrap_or_else(|error| panic!("{name}: {error}"));
             assert!(protobuf::encode_message(&read) == bytes, "{name}: read and written again");
             // Sorted by name.
-            let json: serde_json::Value = serde_json::from_slice(&api::json::encode_struct(&value)).unwrap();
+            let json: serde_json::Value =
+                serde_json::from_slice(&apimachinery::codec::json::encode_struct(&value)).unwrap();
             assert_eq!(protobuf::message(ty, json.to_string().as_bytes()).as_ref(), Ok(&bytes), "{name}: {json}");
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use api::schema::type_named;
+use apimachinery::schema::type_named;
 use serde_json::Value;
 
 /// Generated from k8s-openapi. With its feature `schemars`, every build would compile all the schemas instead.

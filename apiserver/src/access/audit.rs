@@ -4,7 +4,7 @@
 
 use std::{path::PathBuf, sync::Arc};
 
-use api::env::Env;
+use apimachinery::env::Env;
 use arc_swap::ArcSwap;
 use http::request::Parts;
 use prometheus_client::{

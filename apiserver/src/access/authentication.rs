@@ -11,9 +11,9 @@ use std::{
     time::Duration,
 };
 
-use api::{
+use api::status::{Reason, Status};
+use apimachinery::{
     env::Env,
-    status::{Reason, Status},
     stored::{Part, StoredObject},
     view::{View as _, core::v1::Secret},
 };
@@ -314,7 +314,7 @@ impl Authenticator {
 
 /// True when an object should have been gone for a while.
 fn is_over(object: &StoredObject, now: Timestamp) -> bool {
-    let end = api::json::to_value(object.part(Part::DeletionTimestamp)).unwrap_or_default();
+    let end = apimachinery::codec::json::to_value(object.part(Part::DeletionTimestamp)).unwrap_or_default();
     let end: Option<Timestamp> = end.as_str().and_then(|end| end.parse().ok());
     end.is_some_and(|end| end.checked_add(AFTER_END).is_ok_and(|end| end < now))
 }

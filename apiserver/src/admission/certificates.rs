@@ -3,9 +3,11 @@
 //! Upstream's plugins CertificateApproval, CertificateSigning, CertificateSubjectRestriction and ClusterTrustBundleAttest.
 
 use api::{
-    Object,
-    certificates::v1::{certificate_signing_request as request, cluster_trust_bundle as bundle},
+    groups::certificates::v1::{certificate_signing_request as request, cluster_trust_bundle as bundle},
     status::{Grouped, Status},
+};
+use apimachinery::{
+    Object,
     validation::{Errors, Path},
     view::{View as _, certificates::v1::CertificateSigningRequest},
 };
@@ -57,7 +59,7 @@ fn note_requestor(change: &Change<'_>, object: &mut Object) {
 
 /// A condition that says nothing else was updated now, and has been what it is since it became so.
 fn note_times(old: Option<&Object>, object: &mut Object, now: Timestamp) {
-    let now = api::time::format(now);
+    let now = apimachinery::time::format(now);
     let before = CertificateSigningRequest::like(old).status().conditions();
     for mut condition in CertificateSigningRequest::edit(object).status().conditions().iter_mut() {
         if condition.view().last_update_time().text().is_empty() {

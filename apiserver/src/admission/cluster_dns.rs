@@ -1,6 +1,6 @@
 //! Warns of settings for cluster DNS that would have no effect. Kubernetes has no such plugin.
 
-use api::{
+use apimachinery::{
     Object,
     view::{
         View as _,

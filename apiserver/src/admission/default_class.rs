@@ -1,7 +1,6 @@
 //! Finds the default StorageClass or IngressClass.
 
-use api::{Object, schema::Type, stored::Part, view};
-use apimachinery::facts::class::default_among;
+use apimachinery::{Object, facts::class::default_among, schema::Type, stored::Part, view};
 
 use super::Change;
 use crate::{error::Result, registry::storage::object_of};

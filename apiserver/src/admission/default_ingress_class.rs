@@ -1,13 +1,13 @@
 //! DefaultIngressClass: an Ingress that names no class gets the default one.
 
-use api::{
+use apimachinery::{
     Object,
+    facts::class::{ingress_class, is_default_ingress_class},
     view::{
         View as _,
         networking::v1::{Ingress, IngressClass},
     },
 };
-use apimachinery::facts::class::{ingress_class, is_default_ingress_class};
 
 use super::{Change, Operation, default_class};
 use crate::error::Result;

@@ -1,11 +1,11 @@
 //! DefaultStorageClass: a claim that names no class gets the default one.
 
-use api::{
+use api::groups::storage::v1::storage_class::is_default;
+use apimachinery::{
     Object,
-    storage::v1::storage_class::is_default,
+    facts::class::storage_class_of,
     view::{View as _, core::v1::PersistentVolumeClaim, storage::v1::StorageClass},
 };
-use apimachinery::facts::class::storage_class_of;
 
 use super::{Change, Operation, default_class};
 use crate::error::Result;

@@ -1,6 +1,6 @@
 //! DefaultTolerationSeconds: how long a pod stays on a node that is not ready or unreachable.
 
-use api::{
+use apimachinery::{
     Object,
     view::{View as _, core::v1::Pod},
 };

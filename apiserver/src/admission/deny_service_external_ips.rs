@@ -1,8 +1,8 @@
 //! DenyServiceExternalIPs: no Service gets an external IP that it does not have already. It is off by default.
 
-use api::{
+use api::status::Status;
+use apimachinery::{
     Object,
-    status::Status,
     view::{View as _, core::v1::Service},
 };
 

@@ -1,6 +1,6 @@
 //! Allows admin access to devices only in namespaces that are labelled for it.
 
-use api::{
+use apimachinery::{
     Object,
     validation::{Errors, Path},
     view::{

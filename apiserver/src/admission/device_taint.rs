@@ -1,6 +1,6 @@
 //! Defaults a device taint's `timeAdded` to the current time, and renews it when a rule's effect changes.
 
-use api::{
+use apimachinery::{
     Object,
     view::{
         View as _,
@@ -16,7 +16,7 @@ use super::Change;
 const GROUP: &str = "resource.k8s.io";
 
 pub(super) fn admit(change: &Change<'_>, object: &mut Object) {
-    let now = || api::time::format(change.config.env.now());
+    let now = || apimachinery::time::format(change.config.env.now());
     if change.is(GROUP, "devicetaintrules") {
         of_rule(object, change.old, &now());
     } else if change.is(GROUP, "resourceslices") {
@@ -55,15 +55,22 @@ mod tests {
     use super::*;
 
     fn decoded(kind: &str, body: &str) -> Object {
-        let ty = api::schema::object_type(GROUP, "v1", kind).unwrap();
-        api::json::decode(ty, body.as_bytes(), api::json::Options::CHECKED).unwrap().object
+        let ty = apimachinery::schema::object_type(GROUP, "v1", kind).unwrap();
+        apimachinery::codec::json::decode(ty, body.as_bytes(), apimachinery::codec::json::Options::CHECKED)
+            .unwrap()
+            .object
     }
 
     #[test]
     fn a_taint_of_v1beta1_gets_a_time() {
         let text = br#"{"spec": {"devices": [{"basic": {"taints": [{"key": "a"}]}}]}}"#;
-        let mut slice =
-            api::json::decode(v1beta1::ResourceSlice::TYPE, text, api::json::Options::CHECKED).unwrap().object;
+        let mut slice = apimachinery::codec::json::decode(
+            v1beta1::ResourceSlice::TYPE,
+            text,
+            apimachinery::codec::json::Options::CHECKED,
+        )
+        .unwrap()
+        .object;
         of_devices(&mut slice, "2026-01-02T03:04:05Z");
         assert_eq!(slice.str_at("spec.devices.0.basic.taints.0.timeAdded"), "2026-01-02T03:04:05Z");
     }
@@ -78,7 +85,11 @@ mod tests {
         for (effect, given, expected) in [("None", 2020, 2020), ("NoExecute", 2020, 2026), ("NoExecute", 2021, 2021)] {
             let mut new = rule(effect, given);
             of_rule(&mut new, Some(&rule("None", 2020)), &time(2026));
-            assert_eq!(api::json::encode(&new), api::json::encode(&rule(effect, expected)), "{effect} {given}");
+            assert_eq!(
+                apimachinery::codec::json::encode(&new),
+                apimachinery::codec::json::encode(&rule(effect, expected)),
+                "{effect} {given}"
+            );
         }
     }
 
@@ -87,16 +98,20 @@ mod tests {
         const NOW: &str = "2026-01-02T03:04:05Z";
         let mut rule = decoded("DeviceTaintRule", r#"{"spec": {"taint": {"key": "a", "effect": "NoExecute"}}}"#);
         of_rule(&mut rule, None, NOW);
-        let text = String::from_utf8(api::json::encode(&rule)).unwrap();
+        let text = String::from_utf8(apimachinery::codec::json::encode(&rule)).unwrap();
         assert!(text.contains(&format!(r#""timeAdded":"{NOW}""#)), "{text}");
         of_rule(&mut rule, None, "2027-01-02T03:04:05Z");
-        assert_eq!(String::from_utf8(api::json::encode(&rule)).unwrap(), text, "it keeps the one it has");
+        assert_eq!(
+            String::from_utf8(apimachinery::codec::json::encode(&rule)).unwrap(),
+            text,
+            "it keeps the one it has"
+        );
 
         let slice =
             r#"{"spec": {"devices": [{"name": "a"}, {"name": "b", "taints": [{"key": "a", "effect": "None"}]}]}}"#;
         let mut slice = decoded("ResourceSlice", slice);
         of_devices(&mut slice, NOW);
-        let text = String::from_utf8(api::json::encode(&slice)).unwrap();
+        let text = String::from_utf8(apimachinery::codec::json::encode(&slice)).unwrap();
         assert_eq!(text.matches(NOW).count(), 1, "{text}");
     }
 }

@@ -6,7 +6,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use api::{Object, status::Status};
+use api::status::Status;
+use apimachinery::Object;
 use arc_swap::ArcSwapOption;
 use tokio::{sync::watch, time::timeout};
 

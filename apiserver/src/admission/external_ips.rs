@@ -7,8 +7,9 @@ use std::{
     net::{IpAddr, SocketAddr},
 };
 
-use api::{
+use apimachinery::{
     Object,
+    facts::pod::is_terminal,
     schema::Type,
     stored::Part,
     validation::{Errors, Path},
@@ -17,7 +18,6 @@ use api::{
         core::v1::{Container, Node, NodeStatus, Pod, Service, ServiceSpec},
     },
 };
-use apimachinery::facts::pod::is_terminal;
 use kontiki_api::node_network::{DEFAULT_PORT, RECORD, Record};
 
 use super::Change;

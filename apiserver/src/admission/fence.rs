@@ -1,6 +1,6 @@
 //! Checks the annotation `kontiki.io/fence` on pods and pod templates. Kubernetes has no such plugin.
 
-use api::{
+use apimachinery::{
     Object,
     validation::{Errors, Path},
     view::{View as _, core::v1::Pod},

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use api::{
+use apimachinery::{
     Object,
     view::{
         View as _,

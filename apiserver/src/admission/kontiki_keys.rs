@@ -3,9 +3,9 @@
 //! It checks the object's own metadata and that of its templates for pods and claims, since the warnings for what a controller
 //! creates reach nobody. A key whose value is unchanged gets no warning, so other writers of the object are not bothered.
 
-use api::{
+use api::annotations::{CHECKED_MAX, Place, mentions_kontiki, mistake, pod_template};
+use apimachinery::{
     Object,
-    annotations::{CHECKED_MAX, Place, mentions_kontiki, mistake, pod_template},
     view::{
         self, View as _,
         apps::v1::StatefulSet,

@@ -5,13 +5,13 @@
 
 use std::collections::BTreeSet;
 
-use api::{
+use api::status::{Grouped, Status};
+use apimachinery::{
     Object,
-    status::{Grouped, Status},
+    quantity::Quantity,
     validation::{Errors, Path},
     view::{List, Unstructured, View as _, apiextensions::v1::CustomResourceDefinition},
 };
-use apimachinery::quantity::Quantity;
 use kontiki_api::{
     FEATURE_LEVEL, GROUP, is_built_in,
     local_storage::is_handle,
@@ -24,7 +24,7 @@ use crate::error::Result;
 
 const RESTORED_CLAIMS_MAX: usize = 500;
 
-api::view! {
+apimachinery::view! {
     /// The spec of a VolumeBackupPolicy or a BackupRehearsal.
     struct Schedule, ScheduleMut {
         "every" every: Option<&'a str>,

@@ -1,9 +1,9 @@
 //! LimitRanger: applies a namespace's default requests and limits to pods, and enforces its ranges on pods and claims.
 
-use api::{
+use api::status::{Grouped, Status};
+use apimachinery::{
     Object, Struct,
     quantity::Quantity,
-    status::{Grouped, Status},
     stored::Part,
     view::{
         Any, EntriesMut, View as _,
@@ -212,9 +212,9 @@ mod tests {
     use serde_json::{Value, json};
 
     fn object(text: &str) -> Object {
-        let ty = api::schema::object_type("", "v1", "Pod").unwrap();
-        let json = api::yaml::to_json(text).unwrap();
-        api::json::decode(ty, &json, api::json::Options::CHECKED).unwrap().object
+        let ty = apimachinery::schema::object_type("", "v1", "Pod").unwrap();
+        let json = apimachinery::codec::yaml::to_json(text).unwrap();
+        apimachinery::codec::json::decode(ty, &json, apimachinery::codec::json::Options::CHECKED).unwrap().object
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Warns whoever writes an object that Kubernetes would act on and Kontiki only stores.
 
-use api::{
+use apimachinery::{
     Object,
     view::{
         View as _,

@@ -1,9 +1,10 @@
 //! Guards what the network between nodes is built from: the cluster's setting, and each Node's keys and pod CIDRs. Kubernetes has
 //! no such plugin.
 
-use api::{
+use api::status::{Grouped, Status};
+use apimachinery::{
     Object,
-    status::{Grouped, Status},
+    cidr::Cidr,
     stored::{Part, StoredObject},
     validation::{ErrorType, Errors, Path},
     view::{
@@ -11,7 +12,6 @@ use api::{
         core::v1::{ConfigMap, Node, NodeSpec},
     },
 };
-use apimachinery::cidr::Cidr;
 use kontiki_api::node_network::{CONFIG_MAP, NAMESPACE, PublicKey, RECORD, Record, Setting};
 
 use super::Change;

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use api::{
+use api::status::{Grouped, Status};
+use apimachinery::{
     Object,
-    status::{Grouped, Status},
     view::{
         Any, Entries, Unstructured, View as _,
         core::v1::{Node, PersistentVolumeClaim},
@@ -27,7 +27,7 @@ mod pods;
 const CLAIM_STATUS: [&str; 4] =
     ["status.capacity", "status.conditions", "status.allocatedResources", "status.allocatedResourceStatuses"];
 
-api::view! {
+apimachinery::view! {
     /// What gives a node work in the spec of its NodeStorage.
     struct StorageWork, StorageWorkMut {
         "tasks" tasks: Any<'a>,

@@ -1,11 +1,11 @@
 //! PersistentVolumeClaimResize: a claim can grow only if its storage class allows expansion.
 
-use api::{
+use api::status::{Grouped, Status};
+use apimachinery::{
     Object,
-    status::{Grouped, Status},
+    facts::class::storage_class_of,
     view::{View as _, core::v1::PersistentVolumeClaim, storage::v1::StorageClass},
 };
-use apimachinery::facts::class::storage_class_of;
 
 use super::{Change, Operation};
 use crate::{error::Result, registry::storage::object_of};

@@ -1,9 +1,9 @@
 //! PodResizeValidator: refuses a resize that the pod's node could not grant even if it were empty.
 
-use api::{
+use api::status::{Cause, Grouped, Status};
+use apimachinery::{
     Object,
     quantity::Quantity,
-    status::{Cause, Grouped, Status},
     stored::Part,
     view::{
         View as _,

@@ -4,9 +4,11 @@
 use std::collections::BTreeMap;
 
 use api::{
-    Object,
     kind::Kind,
     status::{Grouped, Status},
+};
+use apimachinery::{
+    Object,
     validation::{Errors, Path},
     view::{
         View as _,

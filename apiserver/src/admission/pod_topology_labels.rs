@@ -1,6 +1,6 @@
 //! PodTopologyLabels: gives a pod its node's zone and region, which it can then read through the downward API.
 
-use api::{
+use apimachinery::{
     Node, Object,
     view::{Unstructured, View as _, core::v1::Pod},
 };

@@ -1,6 +1,6 @@
 //! Whoever makes objects the parameters of an admission policy must be allowed to read them: messages can reveal them.
 
-use api::{
+use apimachinery::{
     Object,
     schema::split_api_version,
     stored::Part,

@@ -1,9 +1,11 @@
 //! Priority: sets a pod's priority from its class, and allows at most one global default class.
 
 use api::{
-    Object,
-    scheduling::v1::priority_class::SYSTEM,
+    groups::scheduling::v1::priority_class::SYSTEM,
     status::{Grouped, Status},
+};
+use apimachinery::{
+    Object,
     view::{View as _, core::v1::Pod, scheduling::v1::PriorityClass},
 };
 

@@ -1,15 +1,16 @@
 //! Checks the classes of the built-in proxies: which nodes get their keys, and who shares an address. Kubernetes has no such plugin.
 
-use api::{
-    Object, names,
-    status::{Grouped, Status},
+use api::status::{Grouped, Status};
+use apimachinery::{
+    Object,
+    facts::class::{SHARED_ADDRESS, shares_address_unmarked},
+    names,
     validation::{Errors, Path},
     view::{
         View as _,
         networking::v1::{Ingress, IngressClass},
     },
 };
-use apimachinery::facts::class::{SHARED_ADDRESS, shares_address_unmarked};
 use kontiki_api::node_identity::is_own_label;
 
 use super::{Change, Operation, kontiki_kinds::is_committed, node_restriction::PROXY_LABEL};

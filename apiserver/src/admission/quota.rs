@@ -7,16 +7,15 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use api::{
+use api::{kind::Kind, managed_fields};
+use apimachinery::{
     Object,
-    kind::Kind,
-    managed_fields,
+    collect::CollectMap as _,
     view::{
         View as _,
         core::v1::{ResourceQuota, ResourceQuotaSpec},
     },
 };
-use apimachinery::collect::CollectMap as _;
 use bytes::Bytes;
 use jiff::Timestamp;
 use parking_lot::Mutex;
@@ -81,7 +80,7 @@ impl Quota {
         let mut quota = ResourceQuota::edit(&mut object);
         quota.status().hard().set(resource_list::node(&hard));
         quota.status().used().set(resource_list::node(used));
-        let now = api::time::format(now);
+        let now = apimachinery::time::format(now);
         let writer = managed_fields::Writer {
             manager: MANAGER,
             api_version: "v1",
@@ -90,7 +89,7 @@ impl Quota {
             ignored: &["spec"],
         };
         managed_fields::update(&writer, Some(&self.object), &mut object);
-        Some(api::stored::value(&mut object))
+        Some(apimachinery::stored::value(&mut object))
     }
 }
 

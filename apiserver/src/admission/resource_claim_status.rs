@@ -1,6 +1,6 @@
 //! Divides the right to write a ResourceClaim's status: the allocation belongs to schedulers, and a device's status to its driver.
 
-use api::{
+use apimachinery::{
     Object,
     validation::{Errors, Path},
     view::{

@@ -1,11 +1,11 @@
 //! ResourceQuota: rejects writes that would exceed a namespace's quota. See [`crate::admission::quota`].
 
-use api::{
+use api::status::{Grouped, Status};
+use apimachinery::{
     Object,
-    status::{Grouped, Status},
+    collect::CollectMap as _,
     view::{View as _, core::v1::Pod},
 };
-use apimachinery::collect::CollectMap as _;
 
 use super::Change;
 use crate::{

@@ -1,9 +1,9 @@
 //! RBAC escalation prevention: writing a role or binding needs every permission in it, or the verb `escalate` (roles)
 //! or `bind` (bindings). An aggregated role can come to allow anything, so writing one needs all permissions.
 
-use api::{
+use api::status::{Grouped, Status};
+use apimachinery::{
     Object, Struct,
-    status::{Grouped, Status},
     view::{
         View as _,
         rbac::v1::{ClusterRole, Role, RoleBinding},

@@ -1,8 +1,8 @@
 //! RuntimeClass: adds the class's overhead and scheduling constraints to a pod.
 
-use api::{
+use api::status::{Grouped, Status};
+use apimachinery::{
     Object,
-    status::{Grouped, Status},
     view::{
         Any, Entries, View as _,
         core::v1::Pod,
@@ -89,8 +89,11 @@ mod tests {
         assert!(set_overhead(&mut pod, Entries::of(&json!({ "cpu": "200m" }))).is_err());
         assert!(set_overhead(&mut pod, Entries::default()).is_err());
         let set_place = |pod: &mut Object, scheduling: &serde_json::Value| {
-            let decoded =
-                api::json::decode(Scheduling::TYPE, scheduling.to_string().as_bytes(), api::json::Options::LENIENT);
+            let decoded = apimachinery::codec::json::decode(
+                Scheduling::TYPE,
+                scheduling.to_string().as_bytes(),
+                apimachinery::codec::json::Options::LENIENT,
+            );
             set_place(pod, Scheduling::of(&decoded.unwrap().object))
         };
         let scheduling = json!({ "nodeSelector": { "a": "b" }, "tolerations": [{ "key": "x", "operator": "Exists" }] });

@@ -2,9 +2,9 @@
 
 use std::collections::HashSet;
 
-use api::{
+use api::status::{Grouped, Status};
+use apimachinery::{
     Object,
-    status::{Grouped, Status},
     stored::{Part, StoredObject},
     view::{
         View as _,

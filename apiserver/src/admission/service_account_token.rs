@@ -3,9 +3,9 @@
 //! That controller chooses the Secrets, but has no signing key. Any other writer would find the token in its response,
 //! without the right to read Secrets.
 
-use api::{
+use api::status::Status;
+use apimachinery::{
     Object,
-    status::Status,
     view::{View as _, core::v1::Secret},
 };
 use base64::{Engine, engine::general_purpose::STANDARD};

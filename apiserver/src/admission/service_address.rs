@@ -9,18 +9,20 @@ use std::{
 };
 
 use api::{
-    Object,
-    core::v1::service::{check_addresses, keep_allocated, needs_health_check},
+    groups::core::v1::service::{check_addresses, keep_allocated, needs_health_check},
     status::Status,
+};
+
+use super::{Change, Operation};
+use apimachinery::{
+    Object,
+    cidr::Cidr,
     validation::{Errors, Path, Value},
     view::{
         View as _,
         core::v1::{Service, ServicePort, ServiceSpec},
     },
 };
-
-use super::{Change, Operation};
-use apimachinery::cidr::Cidr;
 
 use crate::{error::Result, registry::allocator};
 

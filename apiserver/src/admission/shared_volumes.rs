@@ -2,9 +2,9 @@
 //!
 //! A server has many names, and an export many paths, so every inline volume of the class's type is refused.
 
-use api::{
+use api::status::{Grouped, Status};
+use apimachinery::{
     Object,
-    status::{Grouped, Status},
     view::{View as _, storage::v1::StorageClass},
 };
 use kontiki_api::shared_storage::{DRIVER, Engine};

@@ -1,7 +1,7 @@
 //! StorageObjectInUseProtection: adds the protection finalizer to new volumes, claims and volume attribute classes.
 //! Controllers remove it.
 
-use api::{
+use apimachinery::{
     Object,
     view::{Unstructured, View as _},
 };

@@ -1,6 +1,6 @@
 //! TaintNodesByCondition: taints a new node as not ready until the node lifecycle controller sees it Ready.
 
-use api::{
+use apimachinery::{
     Object,
     view::{View as _, core::v1::Node},
 };

@@ -2,7 +2,8 @@
 
 use std::sync::OnceLock;
 
-use api::{Object, kind::Kind, patch, status::Status, view::admissionregistration::v1::MutatingWebhook};
+use api::{kind::Kind, patch, status::Status};
+use apimachinery::{Object, view::admissionregistration::v1::MutatingWebhook};
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, histogram::Histogram},

@@ -1,6 +1,6 @@
 //! The ConfigMap that has the claims of hosts until an upgrade is committed. `ingress/src/compat/claims.rs` has its format.
 
-use api::view::core::v1::ConfigMap;
+use apimachinery::view::core::v1::ConfigMap;
 use kontiki_api::host_claim::{Claimant, Role};
 
 /// Its namespace and name. While it exists, HostClaims do not count.

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use api::view::{Unstructured, View as _};
+use apimachinery::view::{Unstructured, View as _};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -31,7 +31,7 @@ pub(crate) fn read(path: &Path) -> Result<String, String> {
 
 /// Reads YAML or JSON of this kind, in one of these API versions. A `null` counts as absent.
 pub(crate) fn parse<T: DeserializeOwned>(text: &str, kind: &str, versions: &[&str]) -> Result<T, String> {
-    let mut document: Value = api::yaml::file::read(text).map_err(|error| error.to_string())?;
+    let mut document: Value = apimachinery::codec::yaml::file::read(text).map_err(|error| error.to_string())?;
     let given = Unstructured::of(&document);
     if given.kind() != kind || !versions.contains(&given.api_version()) {
         return Err(format!("the file must have `apiVersion: {}` and `kind: {kind}`", versions[0]));
@@ -40,7 +40,7 @@ pub(crate) fn parse<T: DeserializeOwned>(text: &str, kind: &str, versions: &[&st
         fields.retain(|name, _| !matches!(name.as_str(), "apiVersion" | "kind" | "metadata"));
     }
     remove_nulls(&mut document);
-    api::yaml::file::decode(document).map_err(|error| error.to_string())
+    apimachinery::codec::yaml::file::decode(document).map_err(|error| error.to_string())
 }
 
 fn remove_nulls(value: &mut Value) {

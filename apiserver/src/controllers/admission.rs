@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use api::stored::StoredObject;
+use apimachinery::stored::StoredObject;
 use futures_util::{StreamExt, stream::select_all};
 
 use crate::{

@@ -8,13 +8,13 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
-use api::{
+use api::groups::apiregistration::v1::api_service::KIND;
+use apimachinery::{
     Object,
-    apiregistration::v1::api_service::KIND,
+    collect::CollectMap as _,
     stored::StoredObject,
     view::{View as _, apiregistration::v1::APIService},
 };
-use apimachinery::collect::CollectMap as _;
 use futures_util::{FutureExt as _, StreamExt};
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};

@@ -7,8 +7,10 @@ use std::{
     time::Duration,
 };
 
-use api::view::{View as _, core::v1::Service};
-use apimachinery::back_off::BackOff;
+use apimachinery::{
+    back_off::BackOff,
+    view::{View as _, core::v1::Service},
+};
 use futures_util::future::{OptionFuture, join_all};
 use serde_json::{Value, json};
 use tokio::time::{MissedTickBehavior, interval};

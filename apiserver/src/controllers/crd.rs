@@ -7,11 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::apiextensions::v1::custom_resource_definition::{CLEANUP_FINALIZER, KIND, settle};
 use api::custom::Definition;
+use api::groups::apiextensions::v1::custom_resource_definition::{CLEANUP_FINALIZER, KIND, settle};
 use api::kind::{KINDS, Kind};
-use api::view::{View as _, apiextensions::v1::CustomResourceDefinition};
-use api::{Object, json};
+use apimachinery::{
+    Object,
+    codec::json,
+    view::{View as _, apiextensions::v1::CustomResourceDefinition},
+};
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -69,7 +72,7 @@ async fn pass(server: &Server, writer: &Writer, ahead: &mut Ahead) -> bool {
         let Some(definition) = definitions.get(&name).cloned() else { continue };
         let others = definitions.values().map(Arc::as_ref);
         let built_in = KINDS.iter().copied().filter(|kind| kind.group != KIND.group);
-        let settled = settle(&definition, others, built_in, &api::time::format(server.config.env.now()));
+        let settled = settle(&definition, others, built_in, &apimachinery::time::format(server.config.env.now()));
         if CustomResourceDefinition::of(&settled).status() != CustomResourceDefinition::of(&*definition).status() {
             // The write comes back as a change, and so does whatever was in its way.
             match write_status(writer, &settled).await {

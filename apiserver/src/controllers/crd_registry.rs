@@ -7,10 +7,14 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, atomic::Ordering};
 
-use api::apiextensions::v1::custom_resource_definition::{KIND, settle};
 use api::custom::{Compiler, Definition};
-use api::view::{View as _, apiextensions::v1::CustomResourceDefinition};
-use api::{Object, json, stored::StoredObject};
+use api::groups::apiextensions::v1::custom_resource_definition::{KIND, settle};
+use apimachinery::{
+    Object,
+    codec::json,
+    stored::StoredObject,
+    view::{View as _, apiextensions::v1::CustomResourceDefinition},
+};
 use futures_util::StreamExt;
 
 use crate::{discovery::catalog::Custom, remote::conversion::Converter, server::Server, watch::source::SourceEvent};
@@ -152,7 +156,7 @@ async fn follow_stored(server: Arc<Server>, mut registry: Registry) {
 
 #[cfg(test)]
 mod tests {
-    use api::validation::Errors;
+    use apimachinery::validation::Errors;
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use std::{pin::pin, sync::Arc};
 
-use api::stored::StoredObject;
+use apimachinery::stored::StoredObject;
 use futures_util::StreamExt;
 
 use crate::{
@@ -35,7 +35,7 @@ pub(crate) async fn follow(server: Arc<Server>, kind: ObjectKind) {
 
 fn insert(objects: &mut Objects, object: &StoredObject) {
     let name = object.header().name.to_string();
-    match api::json::to_value(object.json()) {
+    match apimachinery::codec::json::to_value(object.json()) {
         Ok(value) => drop(objects.insert(name, value)),
         Err(error) => tracing::error!(%error, name, "a flow control object cannot be read"),
     }

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use api::view::{View as _, core::v1::Event};
+use apimachinery::view::{View as _, core::v1::Event};
 use http::Method;
 use serde_json::json;
 use tokio::time::sleep;
@@ -79,7 +79,8 @@ async fn write_event(server: &Arc<Server>, notice: Notice) {
     let Notice { reason, message, api_version, kind, namespace, name } = notice;
     let involved = json!({ "apiVersion": api_version, "kind": kind, "namespace": namespace, "name": name });
     let namespace = if namespace.is_empty() { "default" } else { &namespace };
-    let (name, now) = (format!("kontiki.{}", reason.to_lowercase()), api::time::format(server.config.env.now()));
+    let (name, now) =
+        (format!("kontiki.{}", reason.to_lowercase()), apimachinery::time::format(server.config.env.now()));
     let stored = server.storage.local("", "events", namespace, &name);
     let object = stored.and_then(|stored| stored.to_object(Event::TYPE).ok());
     let former = Event::of(object.as_ref());

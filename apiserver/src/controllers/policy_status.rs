@@ -3,9 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use api::{
-    Object,
-    admissionregistration::{type_checking, v1::validating_admission_policy::KIND},
+    groups::admissionregistration::{type_checking, v1::validating_admission_policy::KIND},
     kind::Kind,
+};
+use apimachinery::{
+    Object,
     view::{View as _, admissionregistration::v1::ValidatingAdmissionPolicy},
 };
 use http::{Method, StatusCode};
@@ -79,7 +81,7 @@ fn warnings(server: &Server, policy: &Object) -> Vec<Value> {
     let catalog = server.custom.catalog();
     let schema = |kind: &Kind| {
         let custom = catalog.custom_in(kind.group, kind.version).find(|custom| custom.kind.plural == kind.plural)?;
-        api::json::to_value(custom.schema.as_bytes()).ok()
+        apimachinery::codec::json::to_value(custom.schema.as_bytes()).ok()
     };
     let warnings = type_checking::warnings(policy, &served, &schema).into_iter();
     warnings.map(|(field, warning)| json!({ "fieldRef": field, "warning": warning })).collect()

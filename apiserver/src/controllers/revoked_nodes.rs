@@ -4,8 +4,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use api::view;
-use apimachinery::collect::CollectMap as _;
+use apimachinery::{collect::CollectMap as _, view};
 use bytes::Bytes;
 use http::{Method, StatusCode};
 use kontiki_api::{
@@ -109,7 +108,7 @@ fn accepted_keys(row: &KeyValue) -> Option<Vec<String>> {
 fn annotated(storage: &Storage, node: &KeyValue) -> Option<Value> {
     let json = storage.text(node).ok()?;
     let text = std::str::from_utf8(&json).ok().filter(|text| text.contains(RECORD) || text.contains(REPORT))?;
-    api::json::to_value(text.as_bytes()).ok()
+    apimachinery::codec::json::to_value(text.as_bytes()).ok()
 }
 
 /// Whether the Node's record has a key, and has not been written since the node joined. One that is published again has been.

@@ -4,16 +4,20 @@
 use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
 use api::{
-    apiextensions::v1::custom_resource_definition::KIND as DEFINITIONS,
     custom::Definition,
-    storagemigration::v1::storage_version_migration::KIND,
+    groups::{
+        apiextensions::v1::custom_resource_definition::KIND as DEFINITIONS,
+        storagemigration::v1::storage_version_migration::KIND,
+    },
+};
+use apimachinery::{
+    percent,
     view::{
         View as _,
         meta::v1::{Condition, Status},
         storagemigration::v1::StorageVersionMigration as Migration,
     },
 };
-use apimachinery::percent;
 use futures_util::{StreamExt as _, future::join_all};
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
@@ -116,7 +120,7 @@ impl Migrator<'_> {
     }
 
     /// The migration as it is now, unless it is over or gone.
-    fn current(&self, migration: Migration<'_>) -> Option<api::Object> {
+    fn current(&self, migration: Migration<'_>) -> Option<apimachinery::Object> {
         let stored = self.server.storage.local(KIND.group, KIND.plural, "", migration.metadata().name())?;
         let current = stored.to_object(Migration::TYPE).ok()?;
         (current.uid() == migration.metadata().uid() && !is_over(&current)).then_some(current)
@@ -126,7 +130,7 @@ impl Migrator<'_> {
     async fn report(&self, migration: Migration<'_>, kind: &str, reason: &str, message: &str) -> bool {
         let Some(current) = self.current(migration) else { return true };
         let before = Migration::of(&current).status();
-        let now = api::time::format(self.server.config.env.now());
+        let now = apimachinery::time::format(self.server.config.env.now());
         let mut patch =
             json!({ "metadata": { "uid": current.uid() }, "status": { "conditions": before.conditions().to_json() } });
         let mut after = Migration::edit(&mut patch);
@@ -176,14 +180,14 @@ impl Migrator<'_> {
     }
 
     /// The resource's CRD, once this server serves its latest revision.
-    fn definition(&self, name: &str) -> Result<Option<Arc<api::Object>>, Stop> {
+    fn definition(&self, name: &str) -> Result<Option<Arc<apimachinery::Object>>, Stop> {
         let storage = &self.server.storage;
         let definitions = storage.resources().get(DEFINITIONS.group, DEFINITIONS.plural);
         let Some(row) = definitions.and_then(|it| storage.view().get(it.key("", name).as_bytes())) else {
             return Ok(None);
         };
         let served = self.server.custom.definitions().get(name).cloned();
-        let is_current = |it: &Arc<api::Object>| {
+        let is_current = |it: &Arc<apimachinery::Object>| {
             it.resource_version().parse::<i64>() == Ok(row.mod_revision) && Definition::new(it).is_established()
         };
         served.filter(is_current).map(Some).ok_or_else(|| Stop::Retry(format!("the CRD {name} is not established yet")))
@@ -220,7 +224,7 @@ impl Migrator<'_> {
     }
 
     /// Leaves only the storage version in the CRD's `status.storedVersions`, after checking that every object has it.
-    async fn forget_versions(&self, resource: &Resource, definition: &api::Object) -> Result<(), Stop> {
+    async fn forget_versions(&self, resource: &Resource, definition: &apimachinery::Object) -> Result<(), Stop> {
         let (storage, read) = (&self.server.storage, Definition::new(definition));
         let version = read.versions().find(|version| version.is_storage()).map(|version| version.name());
         let version = version.unwrap_or_default();
@@ -229,7 +233,7 @@ impl Migrator<'_> {
         let rows = storage.view().prefix(resource.root.as_bytes(), b"", usize::MAX, 0).map_err(Error::from)?.kvs;
         for row in &rows {
             let json = storage.text(row)?;
-            if !api::json::peek_type_meta(&json).is_ok_and(|meta| *meta.api_version == *api_version) {
+            if !apimachinery::codec::json::peek_type_meta(&json).is_ok_and(|meta| *meta.api_version == *api_version) {
                 return Err(Stop::Retry(format!("{} is not stored as {version}", String::from_utf8_lossy(&row.key))));
             }
             tokio::task::coop::consume_budget().await;
@@ -246,7 +250,7 @@ impl Migrator<'_> {
     }
 }
 
-fn is_over(migration: &api::Object) -> bool {
+fn is_over(migration: &apimachinery::Object) -> bool {
     let conditions = Migration::of(migration).status().conditions();
     conditions.iter().any(|it| it.status() == "True" && matches!(it.type_(), "Succeeded" | "Failed"))
 }

@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use api::names::compare_versions;
+use apimachinery::names::compare_versions;
 
 use crate::discovery::{catalog::Catalog, priority, remote::Remote, resource_metrics};
 

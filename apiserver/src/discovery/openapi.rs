@@ -144,7 +144,8 @@ fn v3(path: &str, document: &Generated, given: Option<&str>, headers: &HeaderMap
     match given {
         Some(given) if given == hash => {
             let mut response = document.answer("application/json", headers);
-            let expires = (api::clock::now() + IMMUTABLE_FOR).strftime("%a, %d %b %Y %H:%M:%S GMT").to_string();
+            let expires =
+                (apimachinery::clock::now() + IMMUTABLE_FOR).strftime("%a, %d %b %Y %H:%M:%S GMT").to_string();
             set(&mut response, header::CACHE_CONTROL, "public, immutable");
             set(&mut response, header::EXPIRES, &expires);
             response

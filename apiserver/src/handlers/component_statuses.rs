@@ -1,8 +1,8 @@
 //! `componentstatuses`: the health of the control plane's components, computed on request.
 
-use api::{
+use api::status::Status;
+use apimachinery::{
     Object,
-    status::Status,
     stored::StoredObject,
     view::{View as _, core::v1::ComponentStatus},
 };
@@ -64,7 +64,7 @@ fn all(context: &RequestContext) -> Result<(i64, Vec<StoredObject>)> {
             condition.status().set(if healthy { "True" } else { "False" });
             condition.message().set(if healthy { "ok" } else { *trouble });
         });
-        Ok(StoredObject::parse(&api::stored::value(&mut object), revision, kind.field_paths)
+        Ok(StoredObject::parse(&apimachinery::stored::value(&mut object), revision, kind.field_paths)
             .map_err(Status::internal)?)
     };
     Ok((revision, COMPONENTS.iter().map(make).collect::<Result<_>>()?))

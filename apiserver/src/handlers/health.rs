@@ -92,7 +92,7 @@ fn report(checks: &[Check], mut excluded: BTreeSet<String>) -> (bool, String) {
         }
     }
     if !excluded.is_empty() {
-        let unknown: Vec<String> = excluded.iter().map(|name| api::validation::quoted(name)).collect();
+        let unknown: Vec<String> = excluded.iter().map(|name| apimachinery::validation::quoted(name)).collect();
         let unknown = unknown.join(",");
         lines.push_str(&format!("warn: some health checks cannot be excluded: no matches for {unknown}\n"));
     }

@@ -7,10 +7,7 @@ mod render;
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 
-use api::{
-    status::{Grouped, Status},
-    stored::StoredObject,
-};
+use api::status::{Grouped, Status};
 use axum::response::Response;
 use futures_util::{StreamExt as _, stream};
 use http::StatusCode;
@@ -34,6 +31,7 @@ use crate::{
     },
     server::Server,
 };
+use apimachinery::stored::StoredObject;
 use render::Item;
 
 const CONCURRENT_NODES: usize = 128;

@@ -1,9 +1,10 @@
 //! Token and access reviews. They are evaluated on creation and never stored.
 
-use api::{
+use api::status::{Grouped, Status};
+use apimachinery::{
     Map, Node, Object,
+    collect::CollectMap as _,
     selector::FieldSelector,
-    status::{Grouped, Status},
     view::{
         View as _,
         authentication::v1::{SelfSubjectReview, TokenReview, UserInfoMut},
@@ -14,7 +15,6 @@ use api::{
         meta::v1::{FieldSelectorRequirement, LabelSelectorRequirement},
     },
 };
-use apimachinery::collect::CollectMap as _;
 use axum::{body::Body, response::Response};
 use http::StatusCode;
 
@@ -44,7 +44,7 @@ pub(crate) async fn create(context: &RequestContext, body: Body) -> Result<Respo
     match (kind.group, kind.plural) {
         ("authentication.k8s.io", "selfsubjectreviews") => {
             let mut review = SelfSubjectReview::edit(&mut review);
-            review.metadata().creation_timestamp().set(api::time::format(context.env().now()));
+            review.metadata().creation_timestamp().set(apimachinery::time::format(context.env().now()));
             set_user(&mut review.status().user_info(), context.user());
         }
         ("authentication.k8s.io", "tokenreviews") => Box::pin(token(context, &mut review)).await?,

@@ -46,7 +46,7 @@ pub(crate) async fn serve(context: &RequestContext, subresource: &'static Subres
 /// What the body of a subresource with a kind of its own must be.
 fn expected(subresource: &Subresource) -> Result<Expected<'_>> {
     let Subresource { group, version, kind, .. } = *subresource;
-    let ty = api::schema::object_type(group, version, kind);
+    let ty = apimachinery::schema::object_type(group, version, kind);
     let ty = ty.ok_or_else(|| Status::internal(format!("no type for {group}/{version} {kind}")))?;
     Ok(Expected { group, version, kind, ty, older: "", retired: &[] })
 }

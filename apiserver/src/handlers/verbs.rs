@@ -2,10 +2,8 @@
 
 use std::sync::Arc;
 
-use api::{
-    status::Status,
-    view::{View as _, meta::v1::ObjectMeta},
-};
+use api::status::Status;
+use apimachinery::view::{View as _, meta::v1::ObjectMeta};
 use axum::{
     body::Body,
     response::{IntoResponse, Response},
@@ -107,7 +105,11 @@ pub(crate) fn page_not_found() -> Response {
 }
 
 /// Reads and decodes a body of the resource's own kind, and passes on what was tolerated.
-pub(crate) async fn decode(context: &RequestContext, body: Body, options: &WriteOptions) -> Result<api::Object> {
+pub(crate) async fn decode(
+    context: &RequestContext,
+    body: Body,
+    options: &WriteOptions,
+) -> Result<apimachinery::Object> {
     let kind = context.resource.kind;
     let expected = Expected::of(kind);
     decode_as(context, body, &expected, options.field_validation).await
@@ -119,7 +121,7 @@ pub(crate) async fn decode_as(
     body: Body,
     expected: &Expected<'_>,
     validation: FieldValidation,
-) -> Result<api::Object> {
+) -> Result<apimachinery::Object> {
     let bytes = body::read(body).await?;
     let (object, problems) = body::decode(&bytes, context.headers(), expected, validation)?;
     problems.into_iter().for_each(|problem| context.warn(problem));
@@ -127,7 +129,7 @@ pub(crate) async fn decode_as(
 }
 
 /// A body names the object that the URL names: one without a name was hardly meant to take an object's place.
-pub(crate) fn check_name(context: &RequestContext, object: &api::Object) -> Result<()> {
+pub(crate) fn check_name(context: &RequestContext, object: &apimachinery::Object) -> Result<()> {
     let (own, url) = (object.name(), context.name());
     if own == url {
         return Ok(());
@@ -140,7 +142,7 @@ pub(crate) fn check_name(context: &RequestContext, object: &api::Object) -> Resu
 }
 
 /// A body's namespace must be the URL's, and is if it has none. Where there are no namespaces it means nothing.
-pub(crate) fn check_namespace(context: &RequestContext, object: &mut api::Object) -> Result<()> {
+pub(crate) fn check_namespace(context: &RequestContext, object: &mut apimachinery::Object) -> Result<()> {
     if !context.resource.kind.is_namespaced() {
         ObjectMeta::edit(object.metadata_mut()).namespace().unset();
         return Ok(());

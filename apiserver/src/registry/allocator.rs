@@ -5,10 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use api::{
+use api::{kind::Kind, status::Status};
+use apimachinery::{
     Object,
-    kind::Kind,
-    status::Status,
     validation::{Errors, Path, Value},
     view::{
         View as _,

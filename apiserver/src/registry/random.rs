@@ -1,6 +1,6 @@
 //! Random names and UIDs.
 
-use api::env::Env;
+use apimachinery::env::Env;
 
 /// Letters that form no words, as upstream's generated names use them.
 const LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";

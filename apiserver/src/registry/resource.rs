@@ -2,10 +2,8 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use api::{
-    kind::{KINDS, Kind},
-    stored::Header,
-};
+use api::kind::{KINDS, Kind};
+use apimachinery::stored::Header;
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;

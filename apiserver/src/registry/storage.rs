@@ -5,10 +5,10 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use api::{
+use api::status::Status;
+use apimachinery::{
     Object, Struct,
     schema::Type,
-    status::Status,
     stored::{Part, StoredObject},
 };
 use bytes::Bytes;
@@ -201,7 +201,7 @@ impl Storage {
 
     /// Reads a row of the store as the canonical JSON of an object, and no more of it than that takes.
     pub(crate) fn text(&self, row: &KeyValue) -> Result<Bytes> {
-        api::stored::text(&self.open(&row.key, &row.value)?).map_err(|error| unreadable(row, &error))
+        apimachinery::stored::text(&self.open(&row.key, &row.value)?).map_err(|error| unreadable(row, &error))
     }
 
     /// Proposes a change, or only finds out what would become of it.
@@ -392,7 +392,7 @@ impl Storage {
         namespace: &str,
         name: &str,
     ) -> Option<serde_json::Value> {
-        api::json::to_value(self.lookup(group, plural, namespace, name).ok()??.json()).ok()
+        apimachinery::codec::json::to_value(self.lookup(group, plural, namespace, name).ok()??.json()).ok()
     }
 
     /// Shows the objects of a namespace as the local replica has them, until `visit` says false.
@@ -439,7 +439,7 @@ pub(crate) fn part_of(stored: &StoredObject, part: Part, ty: Type) -> Result<Str
     stored.decode_part(part, ty).map_err(|error| undecodable(stored, ty, &error))
 }
 
-fn undecodable(stored: &StoredObject, ty: Type, error: &api::stored::Error) -> Error {
+fn undecodable(stored: &StoredObject, ty: Type, error: &apimachinery::stored::Error) -> Error {
     let header = stored.header();
     let slash = if header.namespace.is_empty() { "" } else { "/" };
     // The cause says which value is wrong.
@@ -447,7 +447,7 @@ fn undecodable(stored: &StoredObject, ty: Type, error: &api::stored::Error) -> E
     cannot_read(&format!("{} {}{slash}{}", ty.name, header.namespace, header.name), &cause)
 }
 
-fn unreadable(row: &KeyValue, error: &api::stored::Error) -> Error {
+fn unreadable(row: &KeyValue, error: &apimachinery::stored::Error) -> Error {
     cannot_read(&String::from_utf8_lossy(&row.key), error)
 }
 

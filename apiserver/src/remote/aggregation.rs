@@ -7,7 +7,7 @@ use std::{
     sync::{Arc, atomic::AtomicBool},
 };
 
-use api::view::{
+use apimachinery::view::{
     View as _,
     apiregistration::v1::{APIService, APIServiceCondition},
 };

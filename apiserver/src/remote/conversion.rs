@@ -6,10 +6,12 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use api::{
-    Object,
-    env::Env,
     kind::Kind,
     status::{Reason, Status},
+};
+use apimachinery::{
+    Object,
+    env::Env,
     stored::StoredObject,
     view::{View as _, apiextensions::v1::WebhookConversion},
 };
@@ -73,7 +75,11 @@ impl Conversions {
         match self.of(to)? {
             Some(converter) => converter.convert(object, to).await,
             None => {
-                let relabelled = api::json::decode(to.ty, &api::json::encode(&object), api::json::Options::LENIENT);
+                let relabelled = apimachinery::codec::json::decode(
+                    to.ty,
+                    &apimachinery::codec::json::encode(&object),
+                    apimachinery::codec::json::Options::LENIENT,
+                );
                 Ok(to.from_stored(relabelled.map_err(Status::internal)?.object))
             }
         }
@@ -109,8 +115,8 @@ impl Converter {
 
     /// The version that a stored object is in.
     pub(crate) fn version_of(&self, json: &[u8]) -> Result<&Arc<Resource>> {
-        let api_version = api::json::peek_type_meta(json).map_err(Status::internal)?.api_version;
-        let version = api::schema::split_api_version(&api_version).1;
+        let api_version = apimachinery::codec::json::peek_type_meta(json).map_err(Status::internal)?.api_version;
+        let version = apimachinery::schema::split_api_version(&api_version).1;
         let unknown = || Status::unknown(format!("request to convert CR from an invalid group/version: {api_version}"));
         Ok(self.versions.iter().find(|resource| resource.kind.version == version).ok_or_else(unknown)?)
     }
@@ -165,7 +171,7 @@ impl Converter {
             }
             for ((place, original), mut object) in places.into_iter().zip(&batch).zip(self.review(&batch, to).await?) {
                 object.api_version.clone_from(&original.api_version);
-                let (value, revision) = (api::stored::value(&mut object), objects[place].revision());
+                let (value, revision) = (apimachinery::stored::value(&mut object), objects[place].revision());
                 objects[place] = StoredObject::parse(&value, revision, to.field_paths).map_err(Status::internal)?;
             }
         }

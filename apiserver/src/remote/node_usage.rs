@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 
-use api::view::{Any, List, View as _};
+use apimachinery::view::{Any, List, View as _};
 use axum::body::Body;
 use client_base::http1::{self, HeaderCase};
 use http::{Request, header};
@@ -101,7 +101,7 @@ fn text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
-api::view! {
+apimachinery::view! {
     /// The kubelet's summary, as far as it is read here.
     struct Summary, SummaryMut { "node" node: Stats<'a>, "pods" pods: List<'a, PodStats<'a>>, }
     struct PodStats, PodStatsMut { "podRef" pod_ref: PodRef<'a>, "containers" containers: List<'a, Stats<'a>>, }

@@ -1,12 +1,16 @@
 //! Reads request bodies with a size limit, and decodes them by content type.
 
 use api::{
-    Object,
-    json::{self, Problem},
     kind::{Kind, lookup_kind},
-    protobuf,
-    schema::{Type, object_type, split_api_version},
     status::Status,
+};
+use apimachinery::{
+    Object,
+    codec::{
+        json::{self, Problem},
+        protobuf,
+    },
+    schema::{Type, object_type, split_api_version},
 };
 use axum::body::Body;
 use bytes::Bytes;
@@ -59,7 +63,7 @@ pub(crate) async fn read_counted(mut body: Body, mut count: impl FnMut(usize) ->
 
 /// Refuses JSON with too many values, before any memory is spent on them.
 pub(crate) fn check_size(json: &[u8]) -> Result<()> {
-    api::size::check_json(json).map_err(|error| api::limits::too_large(&error).into())
+    apimachinery::size::check_json(json).map_err(|error| api::limits::too_large(&error).into())
 }
 
 /// Takes in the rest of a body. Most clients look for an answer only when they have sent everything: one whose connection ends
@@ -122,7 +126,7 @@ pub(crate) fn decode(
 /// The JSON of a YAML body.
 pub(crate) fn yaml(bytes: &[u8]) -> Result<Vec<u8>> {
     let text = std::str::from_utf8(bytes).map_err(|_| Status::bad_request("the body is not valid UTF-8"))?;
-    let json = api::yaml::to_json(text).map_err(|error| Status::bad_request(error.to_string()))?;
+    let json = apimachinery::codec::yaml::to_json(text).map_err(|error| Status::bad_request(error.to_string()))?;
     check_size(&json).map(|()| json)
 }
 
@@ -140,7 +144,7 @@ pub(crate) fn duplicate_keys(yaml: &[u8], problems: &[Problem]) -> Vec<String> {
     if !problems.iter().any(|problem| matches!(problem, Problem::Duplicate(_))) {
         return Vec::new();
     }
-    api::yaml::duplicate_keys(&String::from_utf8_lossy(yaml))
+    apimachinery::codec::yaml::duplicate_keys(&String::from_utf8_lossy(yaml))
 }
 
 /// Several messages about a YAML body as one error.

@@ -17,11 +17,13 @@ use std::{
     time::Duration,
 };
 
-use api::view::{
-    self, Unstructured, View as _,
-    flowcontrol::v1::{FlowSchema, PriorityLevelConfiguration},
+use apimachinery::{
+    collect::CollectMap as _,
+    view::{
+        self, Unstructured, View as _,
+        flowcontrol::v1::{FlowSchema, PriorityLevelConfiguration},
+    },
 };
-use apimachinery::collect::CollectMap as _;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;

@@ -3,7 +3,8 @@
 //! That happens once, and the result cannot be changed. Authorization, audit, admission and the handlers all use it, so
 //! they cannot interpret a request differently. It does not know which resources exist.
 
-use api::{names, selector::FieldSelector, status::Status};
+use api::status::Status;
+use apimachinery::{names, selector::FieldSelector};
 use http::{HeaderMap, HeaderName, Method, header, request::Parts};
 
 use crate::{

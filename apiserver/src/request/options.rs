@@ -1,8 +1,8 @@
 //! Request options, from the query string and, for deletions, the body.
 
-use api::{
+use api::status::{Grouped, Status};
+use apimachinery::{
     Object,
-    status::{Grouped, Status},
     validation::{Errors, Path, Value},
 };
 use jiff::Timestamp;
@@ -312,7 +312,7 @@ pub(crate) fn parse_revision(text: &str) -> Result<Option<i64>> {
 /// The only thing that can be left out is everything that lasts.
 fn check_dry_run(values: &[&str], errors: &mut Errors) {
     if values.iter().any(|value| *value != "All") {
-        let quoted: Vec<String> = values.iter().map(|value| api::validation::quoted(value)).collect();
+        let quoted: Vec<String> = values.iter().map(|value| apimachinery::validation::quoted(value)).collect();
         let value = Value::text(format!("[{}]", quoted.join(",")));
         errors.not_supported(&Path::Root.field("dryRun"), value, &["All"]);
     }

@@ -1,7 +1,8 @@
 //! Checks that a path is valid for its resource's scope. One parser reads all paths, so this rejects those that
 //! upstream would have no route for.
 
-use api::{kind::Kind, names, status::Status};
+use api::{kind::Kind, status::Status};
+use apimachinery::names;
 
 use crate::{error::Result, request::info::RequestInfo};
 

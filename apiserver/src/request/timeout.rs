@@ -18,7 +18,7 @@ pub(crate) fn of(query: &Query) -> Result<Duration> {
         return Ok(LONGEST);
     }
     let nanos = apimachinery::time::parse_duration(text).ok_or_else(|| {
-        let quoted = api::validation::quoted(text);
+        let quoted = apimachinery::validation::quoted(text);
         Error::from(Status::bad_request(format!(
             "invalid timeout specified in the request URL - time: invalid duration {quoted}"
         )))

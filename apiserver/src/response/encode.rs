@@ -3,12 +3,11 @@
 
 use std::io::Write;
 
-use api::{
+use api::{kind::Kind, status::Status};
+use apimachinery::{
     Object,
-    kind::Kind,
-    protobuf,
+    codec::protobuf,
     schema::object_type,
-    status::Status,
     stored::StoredObject,
     validation::{Errors, Path},
     view::{Unstructured, View as _},
@@ -142,7 +141,7 @@ pub(crate) fn object_as(resource: &Resource, object: Object, encoding: Encoding,
 pub(crate) fn body(object: &Object, encoding: Encoding) -> Vec<u8> {
     match encoding.media {
         MediaType::Protobuf => protobuf::encode(object),
-        MediaType::Json | MediaType::Yaml => finish(api::json::encode(object), encoding),
+        MediaType::Json | MediaType::Yaml => finish(apimachinery::codec::json::encode(object), encoding),
     }
 }
 
@@ -160,7 +159,8 @@ pub(crate) fn decode(resource: &Resource, stored: &StoredObject) -> Result<Objec
 /// The same from the canonical JSON.
 pub(crate) fn decode_text(resource: &Resource, json: &[u8], revision: i64) -> Result<Object> {
     let kind = resource.kind;
-    let read = |ty| api::stored::object(json, revision, ty).map_err(|error| Error::from(Status::internal(error)));
+    let read =
+        |ty| apimachinery::stored::object(json, revision, ty).map_err(|error| Error::from(Status::internal(error)));
     if let Some(custom) = kind.custom {
         // A read adds the defaults of the stored version. An object that a webhook has converted has them already.
         let mut object = read(kind.ty)?;
@@ -178,10 +178,10 @@ pub(crate) fn decode_text(resource: &Resource, json: &[u8], revision: i64) -> Re
 /// The bytes to store for an object, as the kind as which it is stored. A custom resource then gets what a read would add.
 pub(crate) fn value(kind: &'static Kind, object: &mut Object) -> Bytes {
     if kind.stored_as.is_none() {
-        return api::stored::value(object);
+        return apimachinery::stored::value(object);
     }
     object.set_resource_version(0);
-    let value = api::stored::value(&mut kind.to_stored(object.clone()));
+    let value = apimachinery::stored::value(&mut kind.to_stored(object.clone()));
     if kind.custom.is_some() {
         kind.storage().default(object);
     }
@@ -230,8 +230,8 @@ pub(crate) fn gzip(pieces: impl Iterator<Item = Bytes> + Send + 'static) -> Body
 /// JSON text in the form that was asked for: as YAML, indented for people, or as it is.
 pub(crate) fn finish(json: Vec<u8>, encoding: Encoding) -> Vec<u8> {
     match encoding.media {
-        MediaType::Yaml => api::yaml::from_json(json),
-        MediaType::Json if encoding.pretty => api::json::pretty(&json),
+        MediaType::Yaml => apimachinery::codec::yaml::from_json(json),
+        MediaType::Json if encoding.pretty => apimachinery::codec::json::pretty(&json),
         MediaType::Json | MediaType::Protobuf => json,
     }
 }

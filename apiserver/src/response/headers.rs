@@ -1,6 +1,7 @@
 //! Response post-processing: the common headers, and errors as a Status in the negotiated encoding.
 
-use api::{env::Env, status::Status};
+use api::status::Status;
+use apimachinery::env::Env;
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};

@@ -1,9 +1,11 @@
 //! The Table form of objects: what `kubectl get` prints.
 
 use api::{
-    Object,
     kind::Kind,
     table::{Cell, RowCondition},
+};
+use apimachinery::{
+    Object,
     view::{View as _, meta::v1::ListMeta},
 };
 
@@ -23,7 +25,7 @@ pub(crate) struct Head<'a> {
 
 /// A table of these objects as JSON.
 pub(crate) fn table(kind: &Kind, head: &Head<'_>, objects: impl IntoIterator<Item = Object>, show: Show) -> Vec<u8> {
-    let now = api::clock::now();
+    let now = apimachinery::clock::now();
     let mut metadata = serde_json::json!({ "resourceVersion": head.revision });
     if !head.next.is_empty() {
         ListMeta::edit(&mut metadata).continue_().set(head.next);
@@ -62,8 +64,8 @@ fn write_row(out: &mut Vec<u8>, cells: &[Cell], conditions: &[RowCondition], obj
     out.extend_from_slice(b",\"object\":");
     match include {
         Include::None => out.extend_from_slice(b"null"),
-        Include::Metadata => api::json::write_object(out, &partial(object)),
-        Include::Object => api::json::write_object(out, &object),
+        Include::Metadata => apimachinery::codec::json::write_object(out, &partial(object)),
+        Include::Object => apimachinery::codec::json::write_object(out, &object),
     }
     out.push(b'}');
 }

@@ -2,13 +2,12 @@
 //!
 //! As in Kubernetes 1.37, token and access reviews are exempt: a broken hook must not break authentication.
 
-use api::{
-    Node, Object,
+use api::status::Status;
+use apimachinery::{
+    Node, Object, percent,
     schema::FieldKind,
-    status::Status,
     view::{View as _, core::v1::PodProxyOptions},
 };
-use apimachinery::percent;
 
 use super::context::{Admitted, RequestContext};
 use crate::{

@@ -3,10 +3,12 @@
 use std::{ops::Deref, sync::Arc};
 
 use api::{
-    Object,
-    env::{Env, InjectedBug},
     kind::{CREATE_ONLY, Subresource},
     status::Status,
+};
+use apimachinery::{
+    Object,
+    env::{Env, InjectedBug},
 };
 use axum::response::Response;
 use bytes::Bytes;

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use api::{Object, stored::StoredObject};
+use apimachinery::{Object, stored::StoredObject};
 use bytes::Bytes;
 
 use super::context::RequestContext;
@@ -80,9 +80,10 @@ impl RequestContext {
         let kind = self.resource.kind;
         let Some(converter) = self.server.conversions.of(kind)? else { return Ok(encode::value(kind, object)) };
         if kind.stored_as.is_none() || keeps_version(self) {
-            return Ok(api::stored::value(object));
+            return Ok(apimachinery::stored::value(object));
         }
-        let value = api::stored::value(&mut Box::pin(converter.convert(object.clone(), kind.storage())).await?);
+        let value =
+            apimachinery::stored::value(&mut Box::pin(converter.convert(object.clone(), kind.storage())).await?);
         *object = Box::pin(converter.decode(&value[1..], 0, kind)).await?;
         Ok(value)
     }

@@ -1,10 +1,10 @@
 //! The field manager: names the manager of a write, and updates `metadata.managedFields`.
 
 use api::{
-    Object,
     managed_fields::{self, ApplyError, Writer},
     status::Status,
 };
+use apimachinery::Object;
 use http::{HeaderValue, header};
 
 use crate::{
@@ -40,7 +40,7 @@ pub(crate) fn apply(
 fn with_writer<T>(context: &RequestContext, options: &WriteOptions, act: impl FnOnce(&Writer<'_>) -> T) -> T {
     let kind = context.resource.kind;
     let manager = manager(context, options);
-    let (api_version, now) = (kind.api_version(), api::time::format(context.env().now()));
+    let (api_version, now) = (kind.api_version(), apimachinery::time::format(context.env().now()));
     let subresource = context.info().subresource();
     act(&Writer {
         manager: &manager,

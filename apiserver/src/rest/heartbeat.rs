@@ -5,7 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use api::{
+use apimachinery::{
     Object,
     view::{View as _, coordination::v1::Lease},
 };

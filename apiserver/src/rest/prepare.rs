@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use api::{
+use api::status::Status;
+use apimachinery::{
     Node, Object,
-    status::Status,
     validation::Errors,
     view::{
         self, View as _,
@@ -56,7 +56,7 @@ pub(crate) fn create(context: &RequestContext, name: &str, object: &mut Object) 
         metadata.namespace().set(context.namespace());
     }
     metadata.uid().set(random::uuid(context.env()));
-    metadata.creation_timestamp().set(api::time::format(context.env().now()));
+    metadata.creation_timestamp().set(apimachinery::time::format(context.env().now()));
     context.resource.kind.prepare_for_create(object);
 }
 

@@ -2,7 +2,8 @@
 //!
 //! The resource and the namespace are always the authorized ones. So is the name, except in the three cases below.
 
-use api::{Object, status::Status, stored::StoredObject};
+use api::status::Status;
+use apimachinery::{Object, stored::StoredObject};
 
 use super::context::{Live, RequestContext};
 use crate::{

@@ -1,7 +1,8 @@
 //! The steps of every create and update: field management, mutating admission, validation, validating admission, quota,
 //! compare-and-swap. Verbs describe a change, and only this file defines the order of the steps.
 
-use api::{Object, env::InjectedBug, managed_fields, status::Status};
+use api::{managed_fields, status::Status};
+use apimachinery::{Object, env::InjectedBug};
 use bytes::Bytes;
 
 use crate::{

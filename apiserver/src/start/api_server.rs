@@ -216,7 +216,7 @@ impl ApiServer {
         group: &str,
         version: &str,
         plural: &str,
-        known: Vec<Arc<api::stored::StoredObject>>,
+        known: Vec<Arc<apimachinery::stored::StoredObject>>,
     ) -> Option<impl Stream<Item = SourceEvent> + Send + use<>> {
         self.0.hubs.source(group, version, plural, known)
     }
@@ -227,7 +227,7 @@ impl ApiServer {
         group: &str,
         version: &str,
         plural: &str,
-        known: Vec<Arc<api::stored::StoredObject>>,
+        known: Vec<Arc<apimachinery::stored::StoredObject>>,
     ) -> Option<impl Stream<Item = SourceItem> + Send + use<>> {
         self.0.hubs.source_with_bookmarks(group, version, plural, known)
     }
@@ -375,7 +375,7 @@ async fn feed_roles(server: ApiServer, at: usize, kind: RoleKind, events: impl S
         };
         let Some(event) = event else { return };
         let mut roles = server.authorizer.roles.write();
-        let mut update = |object: &api::stored::StoredObject, json: Option<&[u8]>| {
+        let mut update = |object: &apimachinery::stored::StoredObject, json: Option<&[u8]>| {
             roles.update(kind, &object.header().namespace, &object.header().name, json);
         };
         match event {

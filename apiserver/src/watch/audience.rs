@@ -121,7 +121,7 @@ impl Audience {
 
 #[cfg(test)]
 mod tests {
-    use api::stored::StoredObject;
+    use apimachinery::stored::StoredObject;
 
     use super::*;
     use crate::{

@@ -2,7 +2,8 @@
 
 use std::sync::{Arc, OnceLock};
 
-use api::{Object, status::Status, stored::StoredObject};
+use api::status::Status;
+use apimachinery::{Object, stored::StoredObject};
 use bytes::{Buf, Bytes};
 use parking_lot::Mutex;
 
@@ -201,7 +202,7 @@ fn begin(name: &str, room: usize) -> Vec<u8> {
 
 fn wrap(name: &str, body: &[u8], encoding: Encoding) -> Bytes {
     if encoding.media == MediaType::Protobuf {
-        return api::protobuf::watch_frame(name, body).into();
+        return apimachinery::codec::protobuf::watch_frame(name, body).into();
     }
     let mut out = begin(name, body.len());
     out.extend_from_slice(body);

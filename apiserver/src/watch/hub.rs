@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use api::stored::StoredObject;
+use apimachinery::stored::StoredObject;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use store::{WatchBatch, WatchItem, WatchRange, WatchStream, mvccpb::KeyValue, watch::Step};

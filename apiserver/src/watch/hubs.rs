@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, Weak},
 };
 
-use api::{env::Env, stored::StoredObject};
+use apimachinery::{env::Env, stored::StoredObject};
 use futures_util::{FutureExt as _, Stream, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::watch;

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use api::{env::InjectedBug, stored::StoredObject};
+use apimachinery::{env::InjectedBug, stored::StoredObject};
 use futures_util::Stream;
 use tokio::{sync::watch, task::yield_now};
 

@@ -55,8 +55,8 @@ async fn a_failure_comes_in_the_form_that_was_asked_for() {
         assert_eq!(answer.header("content-type"), content_type, "{accept}");
         let status = if content_type == protobuf {
             assert_eq!(answer.code, 404);
-            let status = api::protobuf::decode(&answer.body).unwrap();
-            serde_json::from_slice(&api::json::encode(&status)).unwrap()
+            let status = apimachinery::codec::protobuf::decode(&answer.body).unwrap();
+            serde_json::from_slice(&apimachinery::codec::json::encode(&status)).unwrap()
         } else {
             answer.json()
         };
@@ -83,7 +83,7 @@ async fn who_asks_for_yaml_gets_yaml() {
             object
         };
         let json = timeless(api.get(&path).await.json());
-        let read = api::yaml::to_json(&answer.text()).unwrap();
+        let read = apimachinery::codec::yaml::to_json(&answer.text()).unwrap();
         assert_eq!(timeless(serde_json::from_slice(&read).unwrap()), json, "{path}");
     }
 }

@@ -45,7 +45,7 @@ const CASES: &[&[Case]] = &[
 ];
 
 fn yaml(text: &str) -> Value {
-    serde_json::from_slice(&api::yaml::to_json(text).unwrap()).unwrap()
+    serde_json::from_slice(&apimachinery::codec::yaml::to_json(text).unwrap()).unwrap()
 }
 
 fn named(text: &str, name: &str) -> Value {

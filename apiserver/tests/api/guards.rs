@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use api::{Object, json::Options, kind::Kind};
+use api::kind::Kind;
+use apimachinery::{Object, codec::json::Options};
 use apiserver::UserInfo;
 use axum::body::Body;
 use bytes::Bytes;
@@ -38,7 +39,7 @@ fn managed_fields(fields: &str) -> String {
 
 /// `managedFields` that the API accepts and serde_json cannot parse.
 pub(crate) fn deep_fields() -> Value {
-    api::json::to_value(managed_fields(&nested(150)).as_bytes()).unwrap()
+    apimachinery::codec::json::to_value(managed_fields(&nested(150)).as_bytes()).unwrap()
 }
 
 fn kind_of(object: &Value) -> &'static Kind {
@@ -97,7 +98,7 @@ impl Row {
 
     /// Stores the object with these managed fields, whether or not this release would.
     async fn put_with(&self, api: &Fixture, fields: &str) {
-        self.put(api, api::stored::value(&mut decoded(&self.object, fields))).await;
+        self.put(api, apimachinery::stored::value(&mut decoded(&self.object, fields))).await;
     }
 }
 
@@ -112,7 +113,9 @@ fn with_fields(body: &Value, fields: &str) -> String {
 }
 
 fn decoded(object: &Value, fields: &str) -> Object {
-    api::json::decode(kind_of(object).ty, with_fields(object, fields).as_bytes(), Options::LENIENT).unwrap().object
+    apimachinery::codec::json::decode(kind_of(object).ty, with_fields(object, fields).as_bytes(), Options::LENIENT)
+        .unwrap()
+        .object
 }
 
 /// An entry of `guards/cases.yaml`.
@@ -180,11 +183,11 @@ impl Case {
         let (method, whole) =
             if self.set.is_some() { (Method::PUT, own.clone()) } else { (Method::POST, collection(&object)) };
         let json = with_fields(&object, fields);
-        let applied = api::yaml::from_json(object.to_string().into_bytes());
+        let applied = apimachinery::codec::yaml::from_json(object.to_string().into_bytes());
         let mut forms: Vec<Form> = vec![
             (method.clone(), whole.clone(), JSON, json.clone().into_bytes()),
             (method.clone(), whole.clone(), "application/yaml", format!("---\n{json}").into_bytes()),
-            (method, whole, PROTOBUF, api::protobuf::encode(&decoded(&object, fields))),
+            (method, whole, PROTOBUF, apimachinery::codec::protobuf::encode(&decoded(&object, fields))),
             (Method::PATCH, format!("{own}?fieldManager=m&force=true"), "application/apply-patch+yaml", applied),
         ];
         forms.extend(patches.into_iter().map(|(media, body)| (Method::PATCH, own.clone(), media, body.into_bytes())));
@@ -224,7 +227,7 @@ async fn cases(api: &Fixture, webhook: &Server) -> Vec<Case> {
         "roleRef": { "apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "writer" },
     });
     Row::create(api, binding, "", "writers").await;
-    let json = api::yaml::to_json(include_str!("guards/cases.yaml")).unwrap();
+    let json = apimachinery::codec::yaml::to_json(include_str!("guards/cases.yaml")).unwrap();
     let mut cases: Vec<Case> = serde_json::from_slice(&json).unwrap();
     for (index, case) in cases.iter_mut().enumerate() {
         case.prepare(api, &format!("case-{index}"), webhook).await;

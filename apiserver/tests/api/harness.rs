@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, io, net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 
-use api::env::Env;
+use apimachinery::env::Env;
 use apiserver::{ApiServer, Config, Connection, Fence, MASTERS, NodeDialer, RuntimeConfig, UserInfo};
 use async_trait::async_trait;
 use axum::body::Body;

@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicI64, Ordering},
 };
 
-use api::env::Env;
+use apimachinery::env::Env;
 use axum::body::Body as HttpBody;
 use http::{Method, Request, header};
 use jiff::SignedDuration;

@@ -174,7 +174,7 @@ async fn accept(api: &Fixture, rows: &[(&str, &str)]) {
 
 async fn annotations(api: &Fixture, node: &str) -> Value {
     let node = api.get(&format!("{NODES}/{node}")).await;
-    api::json::to_value(&node.body).unwrap()["metadata"]["annotations"].take()
+    apimachinery::codec::json::to_value(&node.body).unwrap()["metadata"]["annotations"].take()
 }
 
 async fn until_dropped(api: &Fixture, node: &str) {

@@ -14,7 +14,7 @@ const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitio
 const LIMITS: &str = "/apis/example.com/v1/namespaces/default/limits";
 
 fn yaml(text: &str) -> Value {
-    serde_json::from_slice(&api::yaml::to_json(text).unwrap()).unwrap()
+    serde_json::from_slice(&apimachinery::codec::yaml::to_json(text).unwrap()).unwrap()
 }
 
 /// A policy for all operations on `resource`, which is `GROUP/VERSION/PLURAL`. `spec` is the rest, as YAML.

@@ -18,14 +18,14 @@ async fn get(api: &Fixture, path: &str) -> Vec<u8> {
 #[tokio::test(flavor = "multi_thread")]
 async fn objects_lists_and_watches_speak_protobuf() {
     let api = Fixture::start().await;
-    let mut object = api::Object::of("v1", "ConfigMap").unwrap();
+    let mut object = apimachinery::Object::of("v1", "ConfigMap").unwrap();
     object.set("metadata.name", "typed");
     object.body.entry("data").set("a", "1");
     let request = Request::post(CONFIG_MAPS)
         .header(header::CONTENT_TYPE, PROTOBUF)
         .header(header::ACCEPT, PROTOBUF)
         .extension(Fixture::admin())
-        .body(Body::from(api::protobuf::encode(&object)))
+        .body(Body::from(apimachinery::codec::protobuf::encode(&object)))
         .unwrap();
     let response = api.open(request).await;
     assert_eq!(
@@ -33,12 +33,12 @@ async fn objects_lists_and_watches_speak_protobuf() {
         (201, &PROTOBUF.parse().unwrap())
     );
     let made = response.into_body().collect().await.unwrap().to_bytes();
-    let made = api::protobuf::decode(&made).unwrap();
+    let made = apimachinery::codec::protobuf::decode(&made).unwrap();
     assert!(!made.uid().is_empty() && made.at("data.a").is_some());
 
-    let got = api::protobuf::decode(&get(&api, &format!("{CONFIG_MAPS}/typed")).await).unwrap();
+    let got = apimachinery::codec::protobuf::decode(&get(&api, &format!("{CONFIG_MAPS}/typed")).await).unwrap();
     assert_eq!(got, made);
-    let list = api::protobuf::decode(&get(&api, CONFIG_MAPS).await).unwrap();
+    let list = apimachinery::codec::protobuf::decode(&get(&api, CONFIG_MAPS).await).unwrap();
     assert_eq!((&*list.kind, list.body.items_at("items").len()), ("ConfigMapList", 1));
 
     api.post(CONFIG_MAPS, &config_map("second", "2")).await.expect(201);
@@ -47,7 +47,7 @@ async fn objects_lists_and_watches_speak_protobuf() {
     while let Some((length, after)) = rest.split_first_chunk::<4>() {
         let (frame, next) = after.split_at(u32::from_be_bytes(*length) as usize);
         let start = frame.windows(4).position(|window| window == b"k8s\0").unwrap();
-        assert_eq!(&*api::protobuf::decode(&frame[start..]).unwrap().kind, "ConfigMap");
+        assert_eq!(&*apimachinery::codec::protobuf::decode(&frame[start..]).unwrap().kind, "ConfigMap");
         (rest, count) = (next, count + 1);
     }
     assert_eq!(count, 2);
@@ -79,9 +79,15 @@ async fn protobuf_says_what_json_says() {
                     assert_eq!(answer.code, 200, "{path} {form}");
                     answer.body
                 };
-                let mut typed = api::protobuf::decode(&ask(PROTOBUF).await).unwrap();
+                let mut typed = apimachinery::codec::protobuf::decode(&ask(PROTOBUF).await).unwrap();
                 let json = ask("application/json").await;
-                let mut read = api::json::decode(typed.body.ty(), &json, api::json::Options::LENIENT).unwrap().object;
+                let mut read = apimachinery::codec::json::decode(
+                    typed.body.ty(),
+                    &json,
+                    apimachinery::codec::json::Options::LENIENT,
+                )
+                .unwrap()
+                .object;
                 // Other writes make revisions while this test runs.
                 typed.set_resource_version(0);
                 read.set_resource_version(0);

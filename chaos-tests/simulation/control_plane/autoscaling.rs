@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use api::env::InjectedBug;
+use apimachinery::env::InjectedBug;
 use apiserver::{Connection, MASTERS, NodeDialer, UserInfo};
 use async_trait::async_trait;
 use http::Method;

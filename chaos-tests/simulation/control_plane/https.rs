@@ -10,7 +10,7 @@ use std::{
 use axum::{Router, routing::get};
 use client::{Balancer, Masters, Socket, masters::SERVER_NAME};
 use futures_util::FutureExt;
-use kontiki::pki::Leaf;
+use kontiki_pki::Leaf;
 use parking_lot::Mutex;
 use tokio::{io::DuplexStream, sync::mpsc};
 use tokio_util::sync::CancellationToken;
@@ -47,7 +47,7 @@ impl Https {
         let dns_names = vec![SERVER_NAME.to_owned()];
         let leaf = Leaf { common_name: format!("m{member}"), dns_names, server: true, ..Leaf::default() };
         let pair = AUTHORITIES.cluster.issue(&leaf).expect("a certificate");
-        let (tls, _) = kontiki::server_tls(AUTHORITIES.cluster.cert(), &pair).expect("a TLS configuration");
+        let (tls, _) = kontiki_pki::tls::server_config(AUTHORITIES.cluster.cert(), &pair).expect("a TLS configuration");
         let (sender, connections) = mpsc::channel(BACKLOG);
         self.ports.lock().insert(address_of(member), (member, sender));
         tokio::spawn(apiserver::serve(Port(connections.into()), tls, router, end));

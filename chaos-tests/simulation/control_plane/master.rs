@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use api::{
+use apimachinery::{
     env::{Env, InjectedBug},
     stored::StoredObject,
 };

@@ -8,11 +8,9 @@ use std::{
     time::Duration,
 };
 
-use api::env::Env;
 use apiserver::UserInfo;
-use client::{Cache, HttpSource, Key, Resource, Selection, WorkQueue, work_queue::BackOff};
+use client::{Cache, HttpSource, Key, Resource, Selection, WorkQueue};
 use http::Method;
-use node_agent::{Destinations, observe_services};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -26,10 +24,12 @@ use super::{
     team::{SEAT, SEATS_PER_NODE},
 };
 use crate::{cluster::Cluster, network::Place, rng::Rng};
+use apimachinery::{back_off::BackOff, env::Env};
 use kontiki_api::{
     fence, heartbeat,
     node_identity::{NODE_PREFIX, NODES},
 };
+use node_agent_network::service_proxy::{Destinations, observe_services};
 use observer::{Observer, Reporting};
 
 /// Nodes are at places beyond all members, clients and watchers.
@@ -194,7 +194,7 @@ impl Agent {
 
     async fn post_status(&self) -> bool {
         let amounts = json!({"cpu": "8", "memory": "8Gi", "pods": "110", SEAT: SEATS_PER_NODE.to_string()});
-        let now = api::time::format(self.env.now());
+        let now = apimachinery::time::format(self.env.now());
         let conditions: Vec<Value> = ["MemoryPressure", "DiskPressure", "PIDPressure", "Ready"]
             .iter()
             .map(|kind| json!({"type": kind, "status": if *kind == "Ready" { "True" } else { "False" }, "lastTransitionTime": now}))
@@ -205,7 +205,7 @@ impl Agent {
     }
 
     async fn renew(&self) -> bool {
-        let (sent, now) = (Instant::now(), api::time::format_micro(self.env.now()));
+        let (sent, now) = (Instant::now(), apimachinery::time::format_micro(self.env.now()));
         let mut lease = json!({
             "metadata": {"name": self.name, "annotations": {fence::HEARTBEAT_ANNOTATION: now}},
             "spec": {"holderIdentity": self.name, "leaseDurationSeconds": LEASE_DURATION.as_secs(), "renewTime": now},
@@ -295,7 +295,7 @@ impl Agent {
             if is_ready(pod) && pod["status"]["podIP"] == address.to_string() {
                 return true;
             }
-            let now = api::time::format(self.env.now());
+            let now = apimachinery::time::format(self.env.now());
             let condition = |kind: &str| json!({"type": kind, "status": "True", "lastTransitionTime": now});
             let conditions: Vec<Value> =
                 ["PodScheduled", "Initialized", "ContainersReady", "Ready"].map(condition).into();

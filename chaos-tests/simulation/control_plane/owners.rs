@@ -7,7 +7,6 @@ mod invariants;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use api::env::InjectedBug;
 use apiserver::{MASTERS, UserInfo};
 use http::Method;
 use parking_lot::Mutex;
@@ -36,6 +35,7 @@ use crate::{
     seeds::{Catch, Choice, Seeds, assert_found, survey},
     truth::Truth,
 };
+use apimachinery::env::InjectedBug;
 use invariants::{LIVING_OWNER, ORPHANS_STAY};
 
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use node_agent::Destinations;
+use node_agent_network::service_proxy::Destinations;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

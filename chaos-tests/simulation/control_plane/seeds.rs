@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Instant};
 
-use api::env::InjectedBug;
+use apimachinery::env::InjectedBug;
 
 use super::{
     TORMENT,

@@ -7,7 +7,6 @@ mod storage_system;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use api::env::InjectedBug;
 use apiserver::{MASTERS, UserInfo};
 use http::Method;
 use serde_json::{Value, json};
@@ -30,6 +29,7 @@ use crate::{
     seeds::{Catch, Choice, Seeds, assert_found, survey},
     truth::Truth,
 };
+use apimachinery::env::InjectedBug;
 use storage_system::{ATTACHMENTS, DRIVER, StorageSystem};
 
 const ONE_CLAIM: &str = "a volume is bound to one claim";

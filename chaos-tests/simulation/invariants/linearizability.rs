@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kontiki::chaos::linearizability::{self, Effect, Verdict};
+use kontiki_chaos::linearizability::{self, Effect, Verdict};
 
 use super::Evidence;
 use crate::history::{Ask, Operation, Told};

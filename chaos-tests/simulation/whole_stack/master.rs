@@ -7,9 +7,9 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use api::env::{Env, InjectedBug};
+use apimachinery::env::{Env, InjectedBug};
 use jiff::Timestamp;
-use kontiki::pki::{Authorities, Leaf, Pair, member_uri};
+use kontiki_pki::{Authorities, Leaf, Pair, member_uri};
 use parking_lot::Mutex;
 use store::{
     Config, Start, Store, Tcp, Timing, Tls,
@@ -100,7 +100,7 @@ impl Machine {
         *self.running.lock() = Some(Running { store: store.clone(), alive: alive.clone() });
         let process = Process { member: self.id, store: store.clone(), hold: Hold::default(), end: alive.clone() };
         let api = Masters::new(&self.rng, None).start(process, turmoil::lookup(name(self.id)), self.env());
-        let (serving, _) = kontiki::server_tls(AUTHORITIES.cluster.cert(), &self.certificates.api)?;
+        let (serving, _) = kontiki_pki::tls::server_config(AUTHORITIES.cluster.cert(), &self.certificates.api)?;
         tokio::select! {
             served = apiserver::serve(port, serving, api.router(), alive) => Ok(served?),
             () = store.stopped() => Err("the store has stopped by itself".into()),

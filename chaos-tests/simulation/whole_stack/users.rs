@@ -7,11 +7,11 @@ use std::{
     time::Duration,
 };
 
-use api::env::Env;
+use apimachinery::env::Env;
 use client::{Balancer, HttpSource, Masters, Resource, Selection, Source, SourceEvent, kube_client};
 use futures_util::StreamExt;
 use http::{Method, Request, header};
-use kontiki::pki::{Leaf, Pair};
+use kontiki_pki::{Leaf, Pair};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;

@@ -4,7 +4,7 @@ use std::fs;
 
 use chaos_tests::{Cluster, cluster::TIMEOUT};
 use jiff::{SignedDuration, Timestamp};
-use kontiki::pki::Pair;
+use kontiki_pki::Pair;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use testing::eventually_blocking;

@@ -14,7 +14,7 @@ use chaos_tests::{
     cluster::TIMEOUT,
     command::{run, succeed},
 };
-use kontiki::pki::{Pair, signing_request};
+use kontiki_pki::{Pair, signing_request};
 use nix::sys::signal::Signal;
 use rustls::{
     ClientConfig, ClientConnection, StreamOwned,
@@ -38,7 +38,7 @@ impl Client {
     fn new(cluster: &Cluster, identity: Option<&Pair>) -> Self {
         let authority = fs::read(cluster.host_dir("m1", "server").join("pki/cluster-ca.crt")).expect("the CA");
         let identity = identity.map(|pair| (pair.cert.as_bytes(), pair.key.as_bytes()));
-        Self(kontiki::client_tls(&authority, identity).expect("a TLS configuration"))
+        Self(client::tls::client_config(&authority, identity).expect("a TLS configuration"))
     }
 
     fn open(&self, master: &str, path: &str, body: Option<&Value>) -> StreamOwned<ClientConnection, TcpStream> {
@@ -289,7 +289,7 @@ fn the_administrator_is_revoked_and_gets_a_new_certificate(cluster: &Cluster) {
     for (name, address) in &masters {
         eventually_blocking(TIMEOUT, || {
             let own = pair(cluster, name, "server", "admin");
-            kontiki::client_tls(own.cert.as_bytes(), Some((own.cert.as_bytes(), own.key.as_bytes())))
+            client::tls::client_config(own.cert.as_bytes(), Some((own.cert.as_bytes(), own.key.as_bytes())))
                 .map_err(|_| 0_u16)?;
             let (code, _) = Client::new(cluster, Some(&own)).ask(address, NODES, None);
             if code == 200 { Ok(()) } else { Err(code) }
@@ -301,7 +301,7 @@ fn the_administrator_is_revoked_and_gets_a_new_certificate(cluster: &Cluster) {
 /// An HTTP/2 connection that the first master has accepted.
 fn connect_to_etcd(cluster: &Cluster, identity: &Pair) -> impl io::Read + use<> {
     let authority = fs::read(cluster.dir().join("etcd/ca.crt")).expect("the store's CA");
-    let tls = kontiki::client_tls(&authority, Some((identity.cert.as_bytes(), identity.key.as_bytes())));
+    let tls = client::tls::client_config(&authority, Some((identity.cert.as_bytes(), identity.key.as_bytes())));
     let socket = TcpStream::connect((cluster.masters().remove(0).1, 2379)).expect("a connection");
     socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     let session = ClientConnection::new(tls.expect("a TLS configuration"), "m1".try_into().expect("a name"));

@@ -13,7 +13,7 @@ use chaos_tests::{
     cluster::{Server, TIMEOUT},
     command::{run, succeed},
 };
-use kontiki::chaos::{History, Place, Writer};
+use kontiki_chaos::{History, Place, Writer};
 use nix::sys::signal::Signal;
 use testing::eventually_blocking;
 

@@ -12,7 +12,7 @@ use chaos_tests::{
     cluster::{Server, TIMEOUT},
     command::{Said, run, succeed},
 };
-use kontiki::EtcdAccess;
+use kontiki_access::etcd::Access as EtcdAccess;
 use nix::sys::signal::Signal;
 use proto::etcdserverpb::{DeleteRangeRequest, kv_client::KvClient};
 use testing::eventually_blocking;

@@ -10,7 +10,7 @@ use std::{
 };
 
 use chaos_tests::cluster::TIMEOUT;
-use kontiki::pki::{Authorities, Leaf};
+use kontiki_pki::{Authorities, Leaf};
 use tempfile::TempDir;
 use testing::{eventually_blocking, free_address};
 

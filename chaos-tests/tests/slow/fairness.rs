@@ -49,7 +49,7 @@ async fn without_certificate(admin: &Endpoint) -> Endpoint {
     let path = "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication";
     let published = send(admin, Request::get(path), Value::Null).await;
     let ca = published["data"]["client-ca-file"].as_str().unwrap();
-    Endpoint { address: admin.address, tls: kontiki::client_tls(ca.as_bytes(), None).unwrap().into() }
+    Endpoint { address: admin.address, tls: client::tls::client_config(ca.as_bytes(), None).unwrap().into() }
 }
 
 async fn fill(admin: &Endpoint) {

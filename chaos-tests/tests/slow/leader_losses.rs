@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use chaos_tests::{Cluster, chaos::all_serve, cluster::TIMEOUT, command::run};
-use kontiki::chaos::{Acknowledged, History, Place, Writer};
+use kontiki_chaos::{Acknowledged, History, Place, Writer};
 use nix::sys::signal::Signal;
 use testing::eventually_blocking;
 

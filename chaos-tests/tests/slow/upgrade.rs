@@ -16,7 +16,7 @@ use chaos_tests::{
     command::{run, succeed},
     offline::close_network,
 };
-use kontiki::chaos::{Place, Writer};
+use kontiki_chaos::{Place, Writer};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use testing::eventually_blocking;

@@ -3,13 +3,13 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use apimachinery::codec::json;
 use apimachinery::view::meta::v1::ListMeta;
 use apimachinery::view::{self, UnstructuredList, View as _};
+use apimachinery::{codec::json, percent};
+use client::EventRecorder;
 use client::cache::Key;
 use client::event_recorder::Event;
 use client::kube_client::retry_after;
-use client::{EventRecorder, percent_encode};
 use futures_util::stream::{self, StreamExt};
 use http::{Method, Request, header};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -206,7 +206,7 @@ async fn confirm(acting: &Acting, precondition: Precondition) -> Result<(), Fail
                 if let Some(user) = user {
                     return unconfirmed(format!("{key} is used by {by} {user}"));
                 }
-                next = token.map(|token| format!("{first}&continue={}", percent_encode(&token)));
+                next = token.map(|token| format!("{first}&continue={}", percent::encode(&token)));
             }
         }
         Precondition::Unclaimed { resource, by, field, values } => {

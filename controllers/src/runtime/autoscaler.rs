@@ -6,13 +6,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apimachinery::env::InjectedBug;
 use apimachinery::selector::LabelSelector;
 use apimachinery::view::autoscaling::v1::Scale;
 use apimachinery::view::{self, View as _};
+use apimachinery::{back_off::BackOff, env::InjectedBug, percent};
 use client::event_recorder::{Event, Severity};
-use client::work_queue::BackOff;
-use client::{EventRecorder, Key, Resource, WorkQueue, panics, percent_encode};
+use client::{EventRecorder, Key, Resource, WorkQueue, panics};
 use futures_util::{
     FutureExt as _,
     stream::{self, StreamExt},
@@ -249,7 +248,7 @@ impl Autoscalers {
     async fn get_metrics(&self, key: &Key, selector: &str) -> Result<Metrics, String> {
         let version = self.acting.caches.aggregated_version(RESOURCE_METRICS, &["v1beta1", "v1"]).unwrap_or("v1beta1");
         let pods = Resource::new(RESOURCE_METRICS, version, "pods");
-        let path = format!("{}?labelSelector={}", pods.path(&key.namespace), percent_encode(selector));
+        let path = format!("{}?labelSelector={}", pods.path(&key.namespace), percent::encode(selector));
         let list = request(&self.acting.client, Method::GET, &path, None).await.map_err(message)?;
         Ok(read_metrics(&list))
     }

@@ -92,7 +92,7 @@ impl Routes {
 
 #[cfg(test)]
 mod tests {
-    use client::work_queue::BackOff;
+    use apimachinery::back_off::BackOff;
     use parking_lot::Mutex;
     use serde_json::json;
     use tokio::time::{advance, timeout};

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apimachinery::env::InjectedBug;
-use client::work_queue::BackOff;
+use apimachinery::{back_off::BackOff, env::InjectedBug};
 use client::{EventRecorder, WorkQueue, panics};
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;

@@ -197,7 +197,7 @@ impl Admin {
     /// Revokes all certificates of a node, which frees its name for a machine with a token. Its Node object stays.
     pub async fn revoke_node(&self, name: &str) -> Result<()> {
         let mut record = revocation::Record::default();
-        record.revoked_at = Some(api::clock::now().as_second());
+        record.revoked_at = Some(apimachinery::clock::now().as_second());
         self.write(vec![records::put(&format!("{}{name}", revocation::NODES), record.encode())]).await
     }
 

@@ -6,7 +6,7 @@ mod transport;
 use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use api::view::{View as _, meta::v1::Status};
+use apimachinery::view::{View as _, meta::v1::Status};
 use bytes::Bytes;
 use client::masters::SERVER_NAME;
 use futures_util::future::join_all;
@@ -62,7 +62,7 @@ impl ApiAccess {
         let Some(pair) = &self.identity else { return Ok(()) };
         if let Ok(Signed { validity, .. }) = Signed::read(&pair.cert, &self.authority) {
             ensure!(
-                api::clock::now() <= validity.until,
+                apimachinery::clock::now() <= validity.until,
                 "the client certificate expired at {}: get a new one with `kontiki kubeconfig` on a master",
                 validity.until
             );
@@ -153,7 +153,7 @@ impl ApiAccess {
         let name = rustls::pki_types::ServerName::try_from(SERVER_NAME)?;
         let connect = async { connector.connect(name, TcpStream::connect(address).await?).await };
         let stream = timeout(CONNECT_TIMEOUT, connect).await.map_err(|_| anyhow!("no response"))?.map_err(explain)?;
-        let (mut sender, _) = client::http1::handshake(stream).await?;
+        let (mut sender, _) = client_base::http1::handshake(stream).await?;
         let mut request = Request::builder().method(method).uri(path);
         request = request.header(header::HOST, SERVER_NAME).header(header::USER_AGENT, "kontiki");
         if let Some(bearer) = current.bearer()? {
@@ -193,7 +193,7 @@ async fn json<T: DeserializeOwned>(response: Response<Incoming>) -> Result<T> {
     let body = timeout(RESPONSE_TIMEOUT, Limited::new(response.into_body(), JSON_BYTES_MAX).collect()).await?;
     let body = body.map_err(|error| anyhow!("cannot read the response: {error}"))?.to_bytes();
     // serde_json's own parser refuses some objects that the API accepts.
-    let decode = || anyhow::Ok(serde_json::from_value(api::json::to_value(&body)?)?);
+    let decode = || anyhow::Ok(serde_json::from_value(apimachinery::codec::json::to_value(&body)?)?);
     decode().context("the response is not understood: upgrade this kontiki")
 }
 

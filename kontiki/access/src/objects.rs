@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result};
-use api::view::{UnstructuredList, View as _, coordination::v1::Lease, core::v1 as core};
+use apimachinery::view::{UnstructuredList, View as _, coordination::v1::Lease, core::v1 as core};
 use kontiki_api::node_network::{RECORD, REPORT, Record, Report, agent_address};
 use serde_json::Value;
 

@@ -207,7 +207,7 @@ impl StoreReport {
         };
         let mut report = Self { members: members.iter().map(describe).collect(), ..Self::default() };
         report.members.sort_by(|a, b| a.name.cmp(&b.name));
-        report.warnings.extend(authority_ends(&access.authority, api::clock::now()));
+        report.warnings.extend(authority_ends(&access.authority, apimachinery::clock::now()));
         report.note_virtual_addresses(&addresses.unwrap_or_default());
         report.note_backups(&backups.unwrap_or_default());
         let told =
@@ -223,8 +223,11 @@ impl StoreReport {
             Some(Reporter { name: member.name.clone(), responds: member.state.is_some(), record })
         };
         let masters: Vec<Reporter> = self.members.iter().filter_map(reporter).collect();
-        self.backup =
-            BackupReport::judge(&masters, row(backup_record::KEY_EXPORTED).is_some(), api::clock::now().as_second());
+        self.backup = BackupReport::judge(
+            &masters,
+            row(backup_record::KEY_EXPORTED).is_some(),
+            apimachinery::clock::now().as_second(),
+        );
     }
 
     /// `configured` has each member's ID and its `--api-vip`.

@@ -294,7 +294,7 @@ fn table(Backups { location, items }: &Backups) -> String {
     }
     let mut rows = vec![["NAME", "AGE", "BYTES"].map(str::to_owned).to_vec()];
     for Listed { name, time, bytes } in items {
-        let seconds = u64::try_from(api::clock::now().duration_since(*time).as_secs());
+        let seconds = u64::try_from(apimachinery::clock::now().duration_since(*time).as_secs());
         rows.push(vec![name.clone(), seconds.map_or_else(|_| "in the future".to_owned(), age), bytes.to_string()]);
     }
     format!("In {location}:\n{}", align(&rows))

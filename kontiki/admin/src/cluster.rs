@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use api::view::{UnstructuredList, View as _};
+use apimachinery::view::{UnstructuredList, View as _};
 use http::{Method, Request, header};
 use kontiki_access::{api_access::Refusal, connection::Connection};
 use kube::core::Status;

@@ -16,7 +16,7 @@ use kontiki_access::{
 };
 use kontiki_host::text::align;
 use kontiki_pki::identity::Node;
-use node_agent::image::{Inventory, Listed};
+use node_agent_runtime::image::{Inventory, Listed};
 use serde::Serialize;
 
 /// Where to look without `--dir`, if there is no local cluster.

@@ -5,7 +5,7 @@ pub mod contexts;
 use std::path::PathBuf;
 
 use anyhow::Result;
-use api::view::{List, View as _};
+use apimachinery::view::{List, View as _};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use client::{Kubeconfig, kubeconfig::Parts};
 use kontiki_access::{
@@ -20,7 +20,7 @@ use serde_json::Value;
 /// The first name of the kubeconfig's clusters, contexts and users.
 const NAME: &str = "kontiki";
 
-api::view! {
+apimachinery::view! {
     /// What a renewal changes in a kubeconfig.
     struct Config, ConfigMut {
         "clusters" clusters: List<'a, Entry<'a>>,
@@ -48,7 +48,7 @@ pub fn refresh(cluster: &Cluster) -> Result<()> {
     let Some(master) = MasterDir::all_of(cluster).into_iter().next() else { return Ok(()) };
     let signers = master.keys.for_clients();
     let is_current =
-        |pair: &Pair, signer: &Pair| pair.validity(&signer.cert).is_ok_and(|it| !it.is_due(api::clock::now()));
+        |pair: &Pair, signer: &Pair| pair.validity(&signer.cert).is_ok_and(|it| !it.is_due(apimachinery::clock::now()));
     let admin = match read_admin(cluster).filter(|pair| is_current(pair, &signers.cluster)) {
         Some(pair) => pair,
         None => Authority::from_pair(signers.cluster.clone())?.issue(&administrator())?.for_kubeconfig()?,
@@ -115,7 +115,8 @@ fn write_kubeconfig(cluster: &Cluster, keys: &Keys, admin: &Pair) -> Result<()> 
     wanted.contexts.extend(named.contexts);
 
     let path = cluster.dir.join("kubeconfig");
-    let present = std::fs::read_to_string(&path).ok().and_then(|text| api::yaml::file::read::<Value>(&text).ok());
+    let present =
+        std::fs::read_to_string(&path).ok().and_then(|text| apimachinery::codec::yaml::file::read::<Value>(&text).ok());
     match present.filter(|present| Config::of(present).clusters().as_json().is_some_and(Value::is_array)) {
         None => wanted.write(&path)?,
         Some(present) => {

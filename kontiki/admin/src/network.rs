@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use api::view::{View as _, core::v1::ConfigMap};
+use apimachinery::view::{View as _, core::v1::ConfigMap};
 use clap::{Args, Subcommand};
 use http::Method;
 use kontiki_access::{

@@ -25,7 +25,7 @@ pub async fn analyse(kube: &kube::Client, masters: &[MemberReport], chosen: &[St
     let nodes = list(kube, real).await?;
     let volumes = list(kube, ListParams::default()).await?;
     let pods = list(kube, ListParams::default().fields("status.phase!=Succeeded,status.phase!=Failed")).await?;
-    let (masters, chosen, now) = (masters.to_vec(), chosen.to_vec(), api::clock::now());
+    let (masters, chosen, now) = (masters.to_vec(), chosen.to_vec(), apimachinery::clock::now());
     let work = move || {
         let cluster = cluster::Cluster::new(nodes, pods, volumes, masters);
         analysis::analyse(&cluster, &chosen, now, placement::BUDGET)

@@ -186,7 +186,7 @@ async fn prepare(dir: &Path, master: &Master, view: View) -> Result<()> {
     if data.exists() {
         fs::remove_dir_all(&data).with_context(|| format!("cannot remove {}", data.display()))?;
     }
-    let skip = restore::revisions_to_skip(view.revision(), api::clock::system_time());
+    let skip = restore::revisions_to_skip(view.revision(), apimachinery::clock::system_time());
     tokio::task::spawn_blocking(move || restore::plant(&data, &view, &seed_member, skip)).await??;
     new.save_as(&dir.join(IDENTITY))
 }

@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use api::view::{View as _, core::v1::ConfigMap};
+use apimachinery::view::{View as _, core::v1::ConfigMap};
 use kontiki_access::{output::counted, store_report};
 use kontiki_backup::{
     archive::{self, Head, Manifest},
@@ -157,8 +157,8 @@ impl Keys {
     /// A restore or a recovery since the keys were saved has given the cluster an id that they do not know, and left its authority.
     fn are_trusted_in(&self, view: &View) -> bool {
         let published = view.get(ROOT_CA_KEY).and_then(|row| {
-            let json = row.value.strip_prefix(&[api::stored::FORMAT_JSON])?;
-            api::json::to_value(json).ok()
+            let json = row.value.strip_prefix(&[apimachinery::stored::FORMAT_JSON])?;
+            apimachinery::codec::json::to_value(json).ok()
         });
         published.is_some_and(|map| {
             ConfigMap::of(&map)
@@ -247,7 +247,8 @@ impl Saved {
         }
         let master = kontiki_master::describe(args, settings, random::random_id()?, true)?;
         let (data, seed_member) = (dir.join("data"), seed_member(&master));
-        let skip = skip.unwrap_or_else(|| restore::revisions_to_skip(contents.revision, api::clock::system_time()));
+        let skip =
+            skip.unwrap_or_else(|| restore::revisions_to_skip(contents.revision, apimachinery::clock::system_time()));
         let (key, origin) = kontiki_master::origin_row(view, &master.settings, *takes_over)?;
         files::private_folder(dir)?;
         let _marker = lock_marker(dir)?;
@@ -378,7 +379,7 @@ impl Backup {
 
     fn made(&self) -> String {
         let created = self.manifest.created;
-        match u64::try_from(api::clock::now().duration_since(created).as_secs()) {
+        match u64::try_from(apimachinery::clock::now().duration_since(created).as_secs()) {
             Ok(seconds) => format!("{created:.0} ({} ago)", age(seconds)),
             Err(_) => format!("{created:.0} (in the future: check this machine's clock)"),
         }
@@ -436,7 +437,7 @@ impl Backup {
 
 /// Fails if the dates of these sorted backups cannot tell which is the newest.
 pub(crate) fn check_dates(location: &Location, entries: &[Entry]) -> Result<()> {
-    let limit = api::clock::now() + CLOCK_SKEW_MAX;
+    let limit = apimachinery::clock::now() + CLOCK_SKEW_MAX;
     let (past, future) = entries.split_at(entries.partition_point(|entry| entry.name.time <= limit));
     let Some((future, past)) = future.last().zip(past.last()) else { return Ok(()) };
     bail!(

@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
-use api::view::metadata;
+use apimachinery::view::metadata;
 use clap::Args;
 use http::Method;
 use jiff::Timestamp;
@@ -93,7 +93,7 @@ pub(crate) struct NamespaceArgs {
 
 fn namespace_name(text: &str) -> Result<String, &'static str> {
     let rule = "give a namespace's name: at most 63 lowercase letters, digits and inner hyphens";
-    api::names::dns1123_label(text).is_empty().then(|| text.to_owned()).ok_or(rule)
+    apimachinery::names::dns1123_label(text).is_empty().then(|| text.to_owned()).ok_or(rule)
 }
 
 /// When a namespace of the name was last deleted, if the store's history still shows that. A backup that is made now then holds it.

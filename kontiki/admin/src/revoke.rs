@@ -102,7 +102,8 @@ async fn check_clock(admin: &Admin) -> Result<()> {
 /// The date never goes back, or a clock that is behind would make revoked certificates valid again.
 fn revoked_after(earlier: Option<Record>) -> Record {
     let mut record = Record::default();
-    record.revoked_at = Some(api::clock::now().as_second()).max(earlier.and_then(|earlier| earlier.revoked_at));
+    record.revoked_at =
+        Some(apimachinery::clock::now().as_second()).max(earlier.and_then(|earlier| earlier.revoked_at));
     record
 }
 
@@ -240,7 +241,7 @@ mod tests {
 
     #[test]
     fn a_repeated_revocation_keeps_the_later_date_and_no_exemption() {
-        let now = api::clock::now().as_second();
+        let now = apimachinery::clock::now().as_second();
         for date in [now - 3600, now + 3600] {
             let mut earlier = Record::default();
             (earlier.revoked_at, earlier.keys) = (Some(date), vec!["exempt".to_owned()]);

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
-use api::view::{
+use apimachinery::view::{
     Any,
     core::v1::{Pod, VolumeProjection},
     metadata,
@@ -91,7 +91,7 @@ pub async fn run(args: RotateArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
 async fn advance(admin: &mut Admin, mut also: Vec<RequestOp>, change: impl FnOnce(&mut Keys)) -> Result<()> {
     let mut keys = admin.keys().clone();
     change(&mut keys);
-    keys.rotation.epoch = next_epoch(keys.rotation.epoch, api::clock::since_epoch().as_secs());
+    keys.rotation.epoch = next_epoch(keys.rotation.epoch, apimachinery::clock::since_epoch().as_secs());
     also.push(records::put(keys::ROW, keys.seal(&admin.master_key)?));
     let stored = admin.txn(records::txn(vec![records::unchanged(keys::ROW, admin.keys_row.as_ref())], also)).await?;
     ensure!(stored, "another `kontiki rotate` is running: repeat this one when it has finished");

@@ -75,7 +75,7 @@ struct Listed {
 }
 
 async fn list(admin: &Admin) -> Result<List<Listed>> {
-    let (now, mut items) = (api::clock::since_epoch().as_secs(), Vec::new());
+    let (now, mut items) = (apimachinery::clock::since_epoch().as_secs(), Vec::new());
     for row in admin.range(records::all(TOKENS)).await? {
         let record = serde_json::from_slice::<Record>(&row.value).ok();
         let record = record.as_ref();

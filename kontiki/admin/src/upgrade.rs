@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
-use api::view::{View as _, core::v1::Node, metadata};
+use apimachinery::view::{View as _, core::v1::Node, metadata};
 use clap::{Arg, ArgGroup, Args};
 use kontiki_access::{
     api_access::ApiAccess,
@@ -164,7 +164,8 @@ async fn start(
 }
 
 async fn save_backup(file: Option<&Path>, masters: &Masters, say: &mut dyn FnMut(&str)) -> Result<()> {
-    let name = || format!("kontiki-before-upgrade-{}.tar.age", api::clock::now().strftime("%Y%m%d-%H%M%S")).into();
+    let name =
+        || format!("kontiki-before-upgrade-{}.tar.age", apimachinery::clock::now().strftime("%Y%m%d-%H%M%S")).into();
     let file = file.map_or_else(name, Path::to_owned);
     let saved = masters.save_backup(&file).await;
     saved.context("cannot save the backup (--backup names its file), so nothing was changed")?;

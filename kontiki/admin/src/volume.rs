@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
-use api::view::View as _;
+use apimachinery::view::View as _;
 use clap::{Args, Subcommand};
 use kontiki_access::{connection::TargetArgs, output::OutputArgs};
 use kontiki_api::repository::Repository;

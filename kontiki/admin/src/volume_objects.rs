@@ -1,7 +1,7 @@
 //! What the commands read from claims and volumes.
 
-pub(crate) use api::view::core::v1::{PersistentVolume as Volume, PersistentVolumeClaim as Claim};
-use api::view::{Any, metadata};
+pub(crate) use apimachinery::view::core::v1::{PersistentVolume as Volume, PersistentVolumeClaim as Claim};
+use apimachinery::view::{Any, metadata};
 use kontiki_api::{local_storage::DRIVER, repository::Repository, volume_backup::annotation::RESTORED_FROM};
 
 /// It is empty if it is absent.

@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use api::clock;
+use apimachinery::clock;
 use client::{Balancer, Masters, tls::ServerCertificate};
 use jiff::SignedDuration;
 use kontiki_host::files;

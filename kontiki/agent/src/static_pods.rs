@@ -1,13 +1,13 @@
 //! Gives a static pod the defaults and the checks that the API server gives any other.
 
-use api::json::{self, Decoded};
+use apimachinery::codec::json::{self, Decoded};
 
 /// In the agent's directory, as in k3s'.
 pub(crate) const DIRECTORY: &str = "pod-manifests";
 
 /// A [`node_agent::PodValidator`].
 pub(crate) fn validate(text: &[u8]) -> Result<Vec<u8>, String> {
-    let kind = &api::core::v1::pod::KIND;
+    let kind = &api::groups::core::v1::pod::KIND;
     let decoded = json::decode(kind.ty, text, json::Options::CHECKED);
     let Decoded { mut object, problems } = decoded.map_err(|error| error.to_string())?;
     if !problems.is_empty() {

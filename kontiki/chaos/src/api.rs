@@ -176,7 +176,7 @@ async fn handshake(tcp: TcpStream, tls: &Arc<ClientConfig>) -> Result<SendReques
     tcp.set_nodelay(true)?;
     let tls = tokio_rustls::TlsConnector::from(tls.clone());
     let stream = tls.connect(ServerName::try_from("kubernetes")?, tcp).await?;
-    Ok(client::http1::handshake(stream).await?.0)
+    Ok(client_base::http1::handshake(stream).await?.0)
 }
 
 /// Tries until it succeeds, for as long as a healed cluster may take.

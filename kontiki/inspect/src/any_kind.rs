@@ -3,10 +3,10 @@
 use std::{borrow::Cow, time::Duration};
 
 use anyhow::Result;
-use api::view::{List, UnstructuredList, View as _, meta::v1::Status};
+pub(crate) use apimachinery::percent::encode;
+use apimachinery::view::{List, UnstructuredList, View as _, meta::v1::Status};
 use bytes::Bytes;
 use client::Masters;
-pub(crate) use client::percent_encode as encode;
 use http::{HeaderValue, Request, Response, header};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
@@ -104,7 +104,7 @@ impl Type {
     }
 }
 
-api::view! {
+apimachinery::view! {
     /// A group in an aggregated discovery document.
     struct ServedGroup, ServedGroupMut {
         "versions" versions: List<'a, ServedVersion<'a>>,
@@ -287,7 +287,7 @@ impl Api {
 
     /// The same, decoded.
     pub(crate) async fn get(&self, path: &str, accept: &str) -> Result<Value, Failure> {
-        let decoded = api::json::to_value(&self.bytes(path, accept).await?);
+        let decoded = apimachinery::codec::json::to_value(&self.bytes(path, accept).await?);
         decoded
             .map_err(|error| Failure::new(502, "BadGateway", format!("cannot decode the response to {path}: {error}")))
     }

@@ -3,7 +3,7 @@
 use std::io::IsTerminal as _;
 
 use anyhow::Result;
-use api::view::{View as _, core::v1::Secret};
+use apimachinery::view::{View as _, core::v1::Secret};
 use kontiki_access::output::Output;
 use kontiki_host::text::printable;
 use serde::Serialize;

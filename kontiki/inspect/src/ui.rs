@@ -13,7 +13,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use api::view::View as _;
+use apimachinery::view::View as _;
 use axum::{
     Json,
     body::Body,
@@ -228,7 +228,7 @@ fn query<T: DeserializeOwned>(parts: &Parts) -> Result<T, Failure> {
         .map_err(|error| Failure::bad_request(error.body_text()))
 }
 
-api::view! {
+apimachinery::view! {
     struct LoginRequest, LoginRequestMut {
         "code" code: &'a str,
     }
@@ -246,7 +246,7 @@ async fn log_in(ui: &Ui, body: Body, peer: SocketAddr) -> Result<Response, Failu
 
 /// A node's statistics, which include how full its volumes are. The page reaches nothing else behind `nodes/proxy`.
 async fn node_summary(api: &Api, node: &str) -> Result<Value, Failure> {
-    if !api::names::dns1123_subdomain(node).is_empty() {
+    if !apimachinery::names::dns1123_subdomain(node).is_empty() {
         return Err(Failure::bad_request("give the name of a node".to_owned()));
     }
     api.get(&format!("/api/v1/nodes/{node}/proxy/stats/summary"), JSON).await

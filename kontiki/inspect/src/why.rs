@@ -6,7 +6,7 @@
 use std::pin::Pin;
 
 use anyhow::Result;
-use api::json;
+use apimachinery::codec::json;
 use futures_util::{StreamExt as _, stream};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use kontiki_access::{api_access::ApiAccess, output::Output};
@@ -122,7 +122,7 @@ pub(crate) async fn explain(api: &Api, subject: &Subject) -> Result<Explanation,
         },
         _ => failure,
     })?;
-    solve(api, World::new(api::clock::now(), true), |world| Explanation::of(world, subject, &object)).await
+    solve(api, World::new(apimachinery::clock::now(), true), |world| Explanation::of(world, subject, &object)).await
 }
 
 /// Everything that is broken in a namespace, or in the whole cluster if that is empty.
@@ -146,7 +146,7 @@ pub(crate) async fn problems(api: &Api, namespace: &str) -> Result<overview::Pro
 }
 
 async fn broken_objects(api: &Api, namespace: &str) -> Result<overview::Problems, Failure> {
-    solve(api, World::new(api::clock::now(), false), |world| overview::problems(world, namespace)).await
+    solve(api, World::new(apimachinery::clock::now(), false), |world| overview::problems(world, namespace)).await
 }
 
 async fn solve<T>(api: &Api, mut world: World, analyse: impl Fn(&World) -> T) -> Result<T, Failure> {

@@ -260,7 +260,7 @@ pub fn remove_cgroup(folder: &Path) -> Result<()> {
 /// Also detaches the loop devices of block volumes, which no mount holds.
 fn unmount_all(dir: &Path) -> Result<()> {
     let pods = namespaces(std::iter::empty(), dir);
-    node_agent::remove_cni_names(&pods).context("cannot remove the pods' network namespaces")?;
+    node_agent_network::cni::remove_names(&pods).context("cannot remove the pods' network namespaces")?;
 
     // A loop device is found by the path of its file, so the disks that hold such files go last.
     let is_disk = |path: &PathBuf| path == dir || path.parent() == Some(&dir.join("hosts"));

@@ -22,7 +22,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use kontiki_access::cluster::Cluster;
 use kontiki_host::process::Process;
-use node_agent::network::gateway::Gateway;
+use node_agent_network::network::gateway::Gateway;
 use tokio::net::TcpListener;
 
 use self::loopback::Relays;

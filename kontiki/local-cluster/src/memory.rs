@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use api::quantity::Quantity;
+use apimachinery::quantity::Quantity;
 use kontiki_access::cluster::{Cluster, Host};
 use linux::{capacity, cgroup_limit::Hierarchy};
 
@@ -124,7 +124,7 @@ fn set(memory: &Hierarchy, group: &Path, limit: Option<i64>) -> Result<()> {
     let directory = memory.mount.join(group);
     create(&directory)?;
     if memory.is_v2 {
-        node_agent::cgroup::delegate(&memory.mount, group, &["memory"])?;
+        node_agent_runtime::cgroup::delegate(&memory.mount, group, &["memory"])?;
         let hint = "--memory needs the memory controller: boot with cgroup_enable=memory";
         ensure!(memory.limit_file(group).exists(), hint);
     }

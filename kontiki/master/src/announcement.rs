@@ -6,7 +6,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result};
 use apiserver::NodeDialer;
-use client::http1::{self, HeaderCase};
+use client_base::http1::{self, HeaderCase};
 use futures_util::{StreamExt as _, stream};
 use http::{Request, StatusCode, header};
 use kontiki_access::objects::{self, Node};

@@ -91,7 +91,8 @@ impl ApiOnly {
     }
 
     async fn wait_out(&self, CrashLoop { crashes, last_cause, period }: &CrashLoop, recorder: &EventRecorder) {
-        let (began, until) = (Instant::now(), api::clock::now().saturating_add(*period).unwrap_or(Timestamp::MAX));
+        let (began, until) =
+            (Instant::now(), apimachinery::clock::now().saturating_add(*period).unwrap_or(Timestamp::MAX));
         let message = format!(
             "master {} has crashed {crashes} times, last from {last_cause}, and serves only the API until {until:.0}",
             self.name
@@ -99,7 +100,7 @@ impl ApiOnly {
         tracing::error!("{message}: {ADVICE}");
         let mut is_announced = false;
         // The clock may be set in either direction meanwhile.
-        while began.elapsed() < *period && api::clock::now() < until {
+        while began.elapsed() < *period && apimachinery::clock::now() < until {
             if !is_announced && self.api.is_ready() {
                 match NOTICE.post(&self.client, &self.name, &message).await {
                     Ok(()) => {

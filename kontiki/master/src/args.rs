@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::{Result, anyhow, ensure};
-use api::names;
+use apimachinery::names;
 use clap::Args;
 use client::built_in::Disabled;
 use kontiki_api::node_loss::MISSED_AFTER;

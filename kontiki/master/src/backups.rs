@@ -209,7 +209,7 @@ impl Schedule {
         let mut newest = tokio::task::spawn_blocking(move || local.newest()).await??;
         self.record.local.last_good = newest.as_ref().map(|entry| saved(&self.local.location(), entry));
         let made = newest.as_ref().map(|entry| entry.name.time);
-        if age_max.is_some_and(|age_max| fresh_for(made, age_max, api::clock::now()).is_zero()) {
+        if age_max.is_some_and(|age_max| fresh_for(made, age_max, apimachinery::clock::now()).is_zero()) {
             let confirmed = self.local.store.read_index().await.ok();
             confirmed.context("no quorum confirms the state; start the other masters")?;
             let local = self.local.clone();
@@ -224,7 +224,7 @@ impl Schedule {
     async fn save(&mut self, is_owed: bool) -> Result<Option<Duration>> {
         let every = self.local.args.every();
         let newest = self.local_backup(if is_owed { Some(Duration::ZERO) } else { every }).await?;
-        Ok(every.map(|every| fresh_for(newest.map(|entry| entry.name.time), every, api::clock::now())))
+        Ok(every.map(|every| fresh_for(newest.map(|entry| entry.name.time), every, apimachinery::clock::now())))
     }
 
     async fn send(&mut self, place: &mut Place, is_owed: bool) -> Result<Option<Duration>> {
@@ -234,14 +234,14 @@ impl Schedule {
         let mut entries = storage.list().await?;
         Origin::of(&local.store.view())?.check(location, &entries)?;
         entries.retain(|entry| entry.name.cluster_id == local.master.settings.cluster_id);
-        newest_first(&mut entries, api::clock::now() + FOLLOWER_DELAY_MAX);
+        newest_first(&mut entries, apimachinery::clock::now() + FOLLOWER_DELAY_MAX);
         place.last_good = entries.first().map(|entry| saved(location, entry));
         let is_leader = local.store.status().leader == Some(local.master.member_id);
         let delay = |every: Duration| if is_leader { Duration::ZERO } else { (every / 2).min(FOLLOWER_DELAY_MAX) };
         let period = local.args.every().map(|every| every + delay(every));
         let fresh = |place: &Place| {
             let made = place.last_good.as_ref().and_then(|saved| Timestamp::from_second(saved.time).ok());
-            period.map(|period| fresh_for(made, period, api::clock::now()))
+            period.map(|period| fresh_for(made, period, apimachinery::clock::now()))
         };
         if is_owed || fresh(place) == Some(Duration::ZERO) {
             // A request has just been given a local backup, unless that failed. Retries share one.
@@ -271,7 +271,7 @@ impl Schedule {
 
     async fn prune(&self, storage: &Storage, entries: Vec<Entry>) -> Result<()> {
         let retention = self.local.args.retention();
-        for entry in retention.expired(entries, api::clock::now() + FOLLOWER_DELAY_MAX, u64::MAX) {
+        for entry in retention.expired(entries, apimachinery::clock::now() + FOLLOWER_DELAY_MAX, u64::MAX) {
             storage.delete(&entry.name).await?;
             tracing::info!(file = %entry.name, ?retention, "deleted an expired backup at --backup-to");
         }

@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, net::IpAddr, path::Path};
 
 use anyhow::{Context as _, Result, ensure};
-use api::clock;
+use apimachinery::clock;
 use kontiki_pki::{
     Authorities, Authority, Leaf, Pair, Signed, Validity, authority_ends, identity::Master, keys::Keys,
     ranges::first_service_address,

@@ -94,7 +94,7 @@ impl<'a> Reporter<'a> {
         let report = self.upgrades.store_report().await?.store;
         let (plan, level) = (self.upgrades.plan()?, self.upgrades.service.store.feature_level());
         let upgrade = Summary::of(plan.as_ref(), level, &report.members);
-        let conditions = conditions(report.backup.as_ref(), &upgrade, api::clock::now());
+        let conditions = conditions(report.backup.as_ref(), &upgrade, apimachinery::clock::now());
         for Condition { type_, status, .. } in &conditions {
             self.failing.get_or_create(&[("condition", type_.clone())]).set((*status == Status::False).into());
         }

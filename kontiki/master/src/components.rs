@@ -10,7 +10,7 @@
 use std::{net::IpAddr, sync::Arc};
 
 use anyhow::{Context as _, Result};
-use api::{env::Env, stored::StoredObject};
+use apimachinery::{env::Env, stored::StoredObject};
 use apiserver::{
     AdmissionOptions, ApiServer, Fence, NodeDialer, RuntimeConfig, SourceEvent as Change, SourceItem, UserInfo,
 };

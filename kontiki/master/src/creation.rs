@@ -89,7 +89,7 @@ pub(crate) async fn create(args: &ServerArgs) -> Result<Master> {
 /// Nothing but a second range can be changed later.
 fn check_settings(settings: &Settings, address: IpAddr) -> Result<()> {
     ranges::check(settings, address)?;
-    let problems = api::names::dns1123_subdomain(&settings.cluster_domain);
+    let problems = apimachinery::names::dns1123_subdomain(&settings.cluster_domain);
     ensure!(problems.is_empty(), "--cluster-domain {:?}: {}", settings.cluster_domain, problems.join("; "));
     Ok(())
 }

@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, fs, path::PathBuf, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
-use api::clock;
+use apimachinery::clock;
 use apiserver::{DirectDialer, FRONT_PROXY_CLIENT};
 use client::tls::ServerCertificate;
 use jiff::Timestamp;

@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, fmt, pin::pin, sync::Arc};
 
 use anyhow::{Context as _, Result};
-use api::stored::StoredObject;
+use apimachinery::stored::StoredObject;
 use apiserver::{ApiServer, SourceEvent};
 use futures_util::StreamExt as _;
 use parking_lot::Mutex;

@@ -345,7 +345,7 @@ async fn ask<T: DeserializeOwned>(
 
 async fn send(dialer: &dyn NodeDialer, member: &Member, path: &str, body: Bytes) -> Result<Response> {
     let stream = dialer.connect(&member.name, member.address, image_sharing::NODE_PORT).await?;
-    let (mut sender, _) = client::http1::handshake(stream).await?;
+    let (mut sender, _) = client_base::http1::handshake(stream).await?;
     let request =
         Request::post(path).header(header::HOST, &member.name).header(header::CONTENT_TYPE, "application/json");
     let request = request.body(Body::from(body))?;

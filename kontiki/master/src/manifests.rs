@@ -13,7 +13,6 @@ use std::{
 };
 
 use anyhow::Result;
-use api::back_off::BackOff;
 use apiserver::{ApiServer, MASTERS, UserInfo};
 use client::{
     EventRecorder,
@@ -25,6 +24,7 @@ use store::Store;
 use tokio_util::sync::CancellationToken;
 
 use crate::{components, join::JoinService};
+use apimachinery::back_off::BackOff;
 use applier::Applier;
 
 /// In a master's directory.

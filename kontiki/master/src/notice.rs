@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use api::view::{
+use apimachinery::view::{
     View as _,
     coordination::v1::{Lease, LeaseList},
 };

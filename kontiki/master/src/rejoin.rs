@@ -22,7 +22,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
-use api::back_off::BackOff;
+use apimachinery::back_off::BackOff;
 use kontiki_access::{
     etcd,
     peers::{self, Peers},

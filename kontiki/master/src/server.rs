@@ -16,7 +16,7 @@
 use std::{convert::Infallible, net::IpAddr, path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, bail};
-use api::env::Env;
+use apimachinery::env::Env;
 use apiserver::{ApiServer, DirectDialer, NodeDialer};
 use futures_util::FutureExt as _;
 use kontiki_api::revocation::Certificate;

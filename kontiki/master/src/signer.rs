@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
 use anyhow::{Result, ensure};
-use api::{
+use apimachinery::{
     stored::StoredObject,
     view::{View as _, authorization::v1::SubjectAccessReview, certificates::v1::CertificateSigningRequest as Csr},
 };
@@ -114,8 +114,12 @@ impl Signers<'_> {
             Err(Refusal::Invalid(message)) => add_condition(&mut json, "Failed", "SignerValidationFailure", &message),
             Err(Refusal::Retry(error)) => return Err(error),
         }
-        self.send(Method::PUT, &format!("/apis/{GROUP}/v1/{PLURAL}/{}/status", client::percent_encode(name)), &json)
-            .await?;
+        self.send(
+            Method::PUT,
+            &format!("/apis/{GROUP}/v1/{PLURAL}/{}/status", apimachinery::percent::encode(name)),
+            &json,
+        )
+        .await?;
         let requester = Csr::of(&json).spec().username();
         let issued = !has_condition(Csr::of(&json), "Failed");
         tracing::info!(name, requester, issued, "handled a signing request");
@@ -142,7 +146,7 @@ impl Signers<'_> {
                 let message = format!("Auto approving {whose} client certificate after SubjectAccessReview.");
                 let mut approved = csr.to_json();
                 add_condition(&mut approved, "Approved", "AutoApproved", &message);
-                let name = client::percent_encode(csr.metadata().name());
+                let name = apimachinery::percent::encode(csr.metadata().name());
                 self.send(Method::PUT, &format!("/apis/{GROUP}/v1/{PLURAL}/{name}/approval"), &approved).await?;
                 return Ok(true);
             }

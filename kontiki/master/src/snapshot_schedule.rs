@@ -47,7 +47,7 @@ pub(crate) async fn run(service: Arc<JoinService>, schedule: Schedule, stop: Can
     files::private_folder(&schedule.dir)?;
     let JoinService { store, settings, .. } = &*service;
     let clusters = [&[settings.cluster_id][..], &settings.predecessors].concat();
-    let wait = due_in(&schedule, api::clock::now(), &|file| is_of(&clusters, file));
+    let wait = due_in(&schedule, apimachinery::clock::now(), &|file| is_of(&clusters, file));
     let first = tokio::time::Instant::now() + wait;
     let mut ticks = tokio::time::interval_at(first, schedule.every);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -79,7 +79,9 @@ fn due_in(schedule: &Schedule, now: Timestamp, is_own: IsOwn<'_>) -> Duration {
 }
 
 fn save(store: &Store, schedule: &Schedule, clusters: &[u64]) -> Result<PathBuf> {
-    rotate(schedule, api::clock::now(), &|file| is_of(clusters, file), |file| store.save_snapshot(file).map(drop))
+    rotate(schedule, apimachinery::clock::now(), &|file| is_of(clusters, file), |file| {
+        store.save_snapshot(file).map(drop)
+    })
 }
 
 /// Writes the next backup, and removes those that are too many. Where the disk is full, one makes room: only one at a turn,

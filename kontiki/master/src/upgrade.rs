@@ -103,7 +103,7 @@ impl Upgrades {
             (service, report.filter(|report: &Report| report.attempt >= id))
         };
         let services = members.into_iter().map(|member| Service::Master(member.name)).chain(nodes).map(with_report);
-        Ok(Facts { services: services.collect(), now: api::clock::now(), ..Facts::default() })
+        Ok(Facts { services: services.collect(), now: apimachinery::clock::now(), ..Facts::default() })
     }
 
     /// Asks every master how it is.

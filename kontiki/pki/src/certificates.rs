@@ -210,7 +210,7 @@ fn params(dns_names: Vec<String>, lifetime: Duration) -> Result<CertificateParam
     let mut params = CertificateParams::new(dns_names)?;
     // Otherwise it follows from the key, which stays when a certificate is renewed; browsers refuse a second one with its number.
     params.serial_number = Some(random_id()?.into());
-    let (from, until) = period(api::clock::system_time(), lifetime);
+    let (from, until) = period(apimachinery::clock::system_time(), lifetime);
     (params.not_before, params.not_after) = (from.into(), until.into());
     Ok(params)
 }
@@ -385,7 +385,7 @@ mod tests {
     fn certificates_are_good_where_a_clock_is_behind() {
         let authority = Authority::generate("test").unwrap();
         let leaf = authority.issue(&Leaf::default()).unwrap();
-        let age = api::clock::now().duration_since(leaf.validity(authority.cert()).unwrap().from);
+        let age = apimachinery::clock::now().duration_since(leaf.validity(authority.cert()).unwrap().from);
         assert_eq!(age.as_hours(), 2);
         assert_eq!(authority.pair().validity(authority.cert()).unwrap().from, EARLIEST);
     }
@@ -408,7 +408,7 @@ mod tests {
         let mut params = params(Vec::new(), LEAF_LIFETIME).unwrap();
         params.not_before = (SystemTime::UNIX_EPOCH - CLOCK_SKEW).into();
         let damaged = Pair { cert: params.signed_by(&key, &authority.issuer).unwrap().pem(), key: key.serialize_pem() };
-        let is_due = |pair: &Pair| pair.validity(authority.cert()).unwrap().is_due(api::clock::now());
+        let is_due = |pair: &Pair| pair.validity(authority.cert()).unwrap().is_due(apimachinery::clock::now());
         assert!(is_due(&damaged));
         assert!(!is_due(&authority.renew(&Leaf::default(), &damaged).unwrap()));
     }
@@ -416,7 +416,7 @@ mod tests {
     #[test]
     fn a_renewed_certificate_fits_the_same_key_and_begins_when_the_former_did() {
         let authority = Authority::generate("test").unwrap();
-        let now = api::clock::now();
+        let now = apimachinery::clock::now();
         let days = |days: i64| jiff::SignedDuration::from_hours(24 * days);
         let old = Validity { from: now - days(300), until: now + days(65) };
         let leaf = Leaf { common_name: "m1".into(), addresses: vec![[10, 0, 0, 1].into()], ..Leaf::default() };

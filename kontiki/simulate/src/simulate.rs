@@ -6,7 +6,7 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, bail};
-use api::quantity::Quantity;
+use apimachinery::quantity::Quantity;
 use clap::{Args, Subcommand};
 use client::simulated::LABEL;
 use futures_util::{FutureExt as _, StreamExt as _, stream};

@@ -143,5 +143,5 @@ async fn first_token(dir: &Path, file: &str, role: Role) -> Option<Token> {
     let token: Token = fs::read_to_string(dir.join("tokens").join(file)).ok()?.parse().ok()?;
     let row = Admin::connect(&[dir]).await.ok()?.get(&format!("{TOKENS}{}", token.id)).await.ok()??;
     let record: Record = serde_json::from_slice(&row.value).ok()?;
-    token.check(&record, role, api::clock::since_epoch().as_secs()).is_ok().then_some(token)
+    token.check(&record, role, apimachinery::clock::since_epoch().as_secs()).is_ok().then_some(token)
 }

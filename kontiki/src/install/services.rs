@@ -160,7 +160,7 @@ impl Manager {
         let child = command.spawn().with_context(|| format!("cannot start {}", self.program.display()))?;
         if service == Service::Server {
             // As its unit would. The agent protects itself.
-            node_agent::runtime::protect_from_oom_killer(child.id());
+            node_agent_runtime::runtime::protect_from_oom_killer(child.id());
         }
         Process::find(i32::try_from(child.id())?).map_or(Ok(()), |process| process.save(&pid_file(service)))
     }

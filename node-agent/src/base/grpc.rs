@@ -49,7 +49,7 @@ impl Call<'_> {
     ) -> Result<Streaming<R>, Status> {
         let invalid = |error: http::uri::InvalidUri| Status::internal(error.to_string());
         let (origin, path) = (Uri::try_from(self.origin).map_err(invalid)?, PathAndQuery::try_from(self.method));
-        let handshake = client::http2::open(stream);
+        let handshake = client_base::http2::open(stream);
         let (mut sender, connection) = handshake.await.map_err(|error| Status::unavailable(error.to_string()))?;
         let mut until_return = JoinSet::new();
         until_return.spawn(connection);

@@ -88,7 +88,7 @@ impl Link {
         }
         let master = self.masters.pick(Instant::now() + MASTER_TIMEOUT).await.map_err(io::Error::other)?;
         let stream = self.connect(master.address, SERVER_NAME).await?;
-        let path = format!("{}{}", image_sharing::RELAY_PATH, client::percent_encode(&peer.name));
+        let path = format!("{}{}", image_sharing::RELAY_PATH, apimachinery::percent::encode(&peer.name));
         exchange(stream, &path, want).await
     }
 
@@ -120,7 +120,7 @@ async fn exchange(stream: TlsStream<TcpStream>, path: &str, want: &Want) -> io::
     let request =
         Request::post(path).header(header::HOST, SERVER_NAME).header(header::CONTENT_TYPE, "application/json");
     let request = request.body(serde_json::to_string(want)?).map_err(io::Error::other)?;
-    let (mut sender, _) = client::http1::handshake(stream).await.map_err(io::Error::other)?;
+    let (mut sender, _) = client_base::http1::handshake(stream).await.map_err(io::Error::other)?;
     let response = sender.send_request(request).await.map_err(io::Error::other)?;
     match response.status() {
         StatusCode::OK => {

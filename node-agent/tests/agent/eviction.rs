@@ -179,7 +179,7 @@ fn reservations_are_enforced_and_memory_pressure_spares_critical_pods() {
         assert!(evicted(&host, "ordinary").await.starts_with("The node was low on resource: memory. "));
         wait_for("MemoryPressure", || holds(&node(&host), "MemoryPressure")).await;
         let status = &node(&host)["status"];
-        let amount = |list: &str, name: &str| -> api::quantity::Quantity {
+        let amount = |list: &str, name: &str| -> apimachinery::quantity::Quantity {
             status[list][name].as_str().unwrap().parse().unwrap()
         };
         assert_eq!((amount("capacity", "cpu") - amount("allocatable", "cpu")).milli_value(), 250);

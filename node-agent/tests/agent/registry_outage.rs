@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use http::{StatusCode, Uri, header};
-use node_agent::image::{self, Images};
+use node_agent_runtime::image::{self, Images};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::watch;

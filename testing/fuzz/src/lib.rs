@@ -7,9 +7,6 @@
 
 #![allow(dead_code, unreachable_pub, reason = "the included files have more than their parsers")]
 
-// The included files use only what `api` exports of `apimachinery`.
-extern crate apimachinery as api;
-
 mod accounts;
 mod codecs;
 mod input;
@@ -21,7 +18,6 @@ mod texts;
 mod tokens;
 
 use accounts::protocol;
-use apimachinery::{object, value};
 use input::Parser;
 use nodes as pod_health;
 use proxy as route_table;

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
+use apimachinery::{
+    object::Object,
+    validation::{Errors, Path},
+    view::{View as _, admissionregistration::v1::ValidatingAdmissionPolicy},
+};
 use cel::library::{AUTHORIZER, RESOURCE_CHECK};
 use cel::{Environment, Program, Schema, Shape, Type};
-
-use crate::object::Object;
-use crate::validation::{Errors, Path};
-use crate::view::View as _;
-use crate::view::admissionregistration::v1::ValidatingAdmissionPolicy;
 
 /// The name under which an unavailable variable is declared, so that the others keep their indexes.
 const UNAVAILABLE: &str = "-";

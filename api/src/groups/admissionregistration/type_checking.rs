@@ -2,18 +2,22 @@
 
 use std::collections::BTreeMap;
 
+use apimachinery::{
+    object::Object,
+    schema::{FieldKind, Type, split_api_version, types},
+    view::{
+        View as _,
+        admissionregistration::v1::{
+            NamedRuleWithOperations, ValidatingAdmissionPolicy, ValidatingAdmissionPolicySpec,
+        },
+        apiextensions::v1::JSONSchemaProps,
+    },
+};
 use cel::{Schema, Shape};
 use serde_json::Value;
 
 use super::expressions::Compiler;
-use crate::object::Object;
-use crate::schema::{FieldKind, Type, split_api_version, types};
 use crate::strategy::Kind;
-use crate::view::View as _;
-use crate::view::admissionregistration::v1::{
-    NamedRuleWithOperations, ValidatingAdmissionPolicy, ValidatingAdmissionPolicySpec,
-};
-use crate::view::apiextensions::v1::JSONSchemaProps;
 
 /// A policy is checked against at most so many kinds.
 const KINDS_MAX: usize = 10;
@@ -53,7 +57,7 @@ pub fn warnings(policy: &Object, served: &[&'static Kind], custom: CustomSchema<
         }
     }
     let warnings = found.into_iter().take(WARNINGS_MAX).map(|((index, field), warnings)| {
-        let warning = crate::size::clip(&warnings.join("\n"), WARNING_BYTES).to_owned();
+        let warning = apimachinery::size::clip(&warnings.join("\n"), WARNING_BYTES).to_owned();
         (format!("spec.validations[{index}].{field}"), warning)
     });
     warnings.collect()

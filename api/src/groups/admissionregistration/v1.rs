@@ -13,8 +13,10 @@ mod match_resources;
 mod policy;
 mod webhook;
 
-use crate::object::Object;
-use crate::validation::{Errors, Path};
+use apimachinery::{
+    object::Object,
+    validation::{Errors, Path},
+};
 
 /// Kubernetes keeps this suffix for the policies and webhooks that an API server loads from files.
 fn check_not_static(object: &Object, errors: &mut Errors) {

@@ -1,9 +1,11 @@
 //! Objects for tests, written as YAML.
 
+use apimachinery::{
+    codec::json::{self, Options},
+    object::Object,
+};
 use jiff::Timestamp;
 
-use crate::json::{self, Options};
-use crate::object::Object;
 use crate::strategy::{CREATE_ONLY, Kind};
 
 /// The moment at which tests look at objects.
@@ -13,7 +15,7 @@ pub(crate) fn now() -> Timestamp {
 
 /// An object as a client writes it. Its namespace is `default` unless it says otherwise.
 pub(crate) fn written(kind: &Kind, yaml: &str) -> Object {
-    let text = crate::yaml::to_json(yaml).unwrap();
+    let text = apimachinery::codec::yaml::to_json(yaml).unwrap();
     let decoded = json::decode(kind.ty, &text, Options::CHECKED).unwrap();
     assert_eq!(decoded.problems, []);
     let mut object = decoded.object;

@@ -1,7 +1,7 @@
+use apimachinery::{object::Object, schema};
+
 use super::KINDS;
 use crate::kind::{self, Scope};
-use crate::object::Object;
-use crate::schema;
 
 mod advice;
 mod ratchets;

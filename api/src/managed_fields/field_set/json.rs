@@ -1,7 +1,8 @@
 //! FieldsV1: the JSON form of a field set.
 
+use apimachinery::codec::json::{self, Scanner};
+
 use super::{FieldSet, Step};
-use crate::json::{self, Scanner};
 use crate::managed_fields::path_element::PathElement;
 
 /// Paths nest at most this deep; the deepest built-in type needs less than 30.

@@ -1,12 +1,14 @@
 //! Tests of fields that an applier stops listing.
 
+use apimachinery::{
+    codec::json::{self, Options},
+    object::Object,
+};
 use serde_json::Value;
 
 use super::{applied, writer};
-use crate::json::{self, Options};
 use crate::kind::{Kind, lookup_kind};
 use crate::managed_fields::update;
-use crate::object::Object;
 use crate::patch::merge_patch;
 
 /// A kind, the first configuration, another's merge patch, the next configuration, a place, and what is left there.
@@ -128,7 +130,7 @@ const CASES: &[Case] = &[
 ];
 
 fn read(kind: &Kind, yaml: &str) -> Object {
-    let text = crate::yaml::to_json(yaml).unwrap();
+    let text = apimachinery::codec::yaml::to_json(yaml).unwrap();
     let mut object = json::decode(kind.ty, &text, Options { check: true, keep_zeros: true }).unwrap().object;
     object.set("metadata.name", "o");
     object
@@ -144,7 +146,7 @@ fn what_an_applier_omits_goes_unless_others_own_it() {
             json::decode(kind.ty, &json::encode(&object), Options::CHECKED).unwrap().object
         };
         let live = apply(None, first);
-        let mut changed = merge_patch(&live, &crate::yaml::to_json(other).unwrap()).unwrap().object;
+        let mut changed = merge_patch(&live, &apimachinery::codec::yaml::to_json(other).unwrap()).unwrap().object;
         kind.default(&mut changed);
         update(&writer("other"), Some(&live), &mut changed);
         let mut object = apply(Some(&changed), next);

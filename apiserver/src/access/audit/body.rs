@@ -2,9 +2,11 @@
 
 use std::io::Read as _;
 
-use api::{
-    json::{self, Scanner},
-    protobuf,
+use apimachinery::{
+    codec::{
+        json::{self, Scanner},
+        protobuf,
+    },
     schema::{object_type, split_api_version},
     view::{Unstructured, UnstructuredList, View as _, meta::v1::Table},
 };

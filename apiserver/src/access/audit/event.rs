@@ -98,7 +98,7 @@ impl Event {
         let mut line = serde_json::to_string(self).expect("the keys of an event's maps are strings");
         for (name, body) in [("requestObject", &self.request_object), ("responseObject", &self.response_object)] {
             if let Some(body) = body {
-                api::json::append_member(&mut line, name, body);
+                apimachinery::codec::json::append_member(&mut line, name, body);
             }
         }
 

@@ -107,7 +107,7 @@ impl Rule {
             return Err(format!("nonResourceURLs: {url:?} must begin with /, and may have * only at its end"));
         }
         for (index, GroupResources { group, resources, resource_names }) in self.resources.iter().enumerate() {
-            if !group.is_empty() && group != "*" && !api::names::dns1123_subdomain(group).is_empty() {
+            if !group.is_empty() && group != "*" && !apimachinery::names::dns1123_subdomain(group).is_empty() {
                 return Err(format!("resources[{index}].group: {group:?} is not an API group; leave out the version"));
             }
             if resources.is_empty() && !resource_names.is_empty() {

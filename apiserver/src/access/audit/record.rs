@@ -2,10 +2,8 @@
 
 use std::sync::Arc;
 
-use api::{
-    status::Status,
-    view::{View as _, meta},
-};
+use api::status::Status;
+use apimachinery::view::{View as _, meta};
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode, request::Parts};
@@ -60,7 +58,7 @@ impl Record {
         let connection = parts.extensions.get::<Arc<Connection>>().cloned();
         let peer = connection.as_ref().and_then(|connection| connection.peer);
         let mut event = Event::new(decision.level, user.unwrap_or(&nobody), info, parts, peer);
-        event.request_received_timestamp = api::time::format_micro(auditor.env.now());
+        event.request_received_timestamp = apimachinery::time::format_micro(auditor.env.now());
         let annotations = Annotations::new();
         parts.extensions.insert(annotations.clone());
         Some(Box::new(Self {
@@ -205,7 +203,7 @@ impl Record {
         self.event.stage = stage;
         self.event.stage_timestamp = match stage {
             Stage::RequestReceived => self.event.request_received_timestamp.clone(),
-            _ => api::time::format_micro(self.auditor.env.now()),
+            _ => apimachinery::time::format_micro(self.auditor.env.now()),
         };
         self.event.annotations = self.annotations.snapshot();
         if self.decision.level < Level::Request {

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use api::env::Env;
+use apimachinery::env::Env;
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, oneshot},

@@ -2,7 +2,8 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use api::{names, status::Status};
+use api::status::Status;
+use apimachinery::names;
 use http::HeaderMap;
 
 use super::{ANONYMOUS, UNAUTHENTICATED};

@@ -5,7 +5,8 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use api::{
+use apimachinery::{
+    storage_tasks,
     stored::{Part, StoredObject},
     view::{
         View as _,
@@ -13,7 +14,6 @@ use api::{
         storage::v1::VolumeAttachment,
     },
 };
-use apimachinery::storage_tasks;
 use bytes::Bytes;
 use kontiki_api::{GROUP, node_network, node_storage::NodeStorage};
 use tokio_util::sync::CancellationToken;

@@ -7,9 +7,9 @@ mod coverage;
 
 use std::collections::{BTreeMap, HashMap};
 
-use api::{
+use apimachinery::{
     Object,
-    json::Options,
+    codec::json::Options,
     view::{
         View as _,
         rbac::v1::{Role, RoleBinding, Subject},
@@ -133,7 +133,7 @@ impl RoleIndex {
         let cluster = matches!(kind, RoleKind::ClusterRole | RoleKind::ClusterRoleBinding);
         let namespace = if cluster { "" } else { namespace };
         // The kinds for the whole cluster have the same fields as those for a namespace.
-        let decode = |ty| Some(api::json::decode(ty, json?, Options::LENIENT).ok()?.object);
+        let decode = |ty| Some(apimachinery::codec::json::decode(ty, json?, Options::LENIENT).ok()?.object);
         match kind {
             RoleKind::ClusterRole | RoleKind::Role => {
                 let key = (cluster, namespace.to_owned(), name.to_owned());

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use api::{
+use apimachinery::{
     selector::{FieldSelector, LabelSelector, Operator},
     view::{View as _, authorization::v1::SubjectAccessReviewSpec},
 };

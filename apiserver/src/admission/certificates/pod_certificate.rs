@@ -1,8 +1,8 @@
 //! The checks of a PodCertificateRequest that need an X.509 parser or the time.
 
-use api::{
+use api::groups::certificates::v1::pod_certificate_request::chain;
+use apimachinery::{
     Object,
-    certificates::v1::pod_certificate_request::chain,
     validation::{Errors, Path},
     view::{Any, View as _, certificates::v1::PodCertificateRequest},
 };
@@ -145,7 +145,7 @@ mod tests {
     #[test]
     fn a_certificate_fits_its_request() {
         let (key, start) = (KeyPair::generate().unwrap(), "2026-01-01T00:00:00Z");
-        let (leaf, now) = (certificate(&key, "a.b"), api::time::parse(start).unwrap().as_second());
+        let (leaf, now) = (certificate(&key, "a.b"), apimachinery::time::parse(start).unwrap().as_second());
         let other = certificate(&KeyPair::generate().unwrap(), "a.b");
         let mut issued = Object::of("certificates.k8s.io/v1", "PodCertificateRequest").unwrap();
         issued.set("spec.stubPKCS10Request", STANDARD.encode(stub(&key)));

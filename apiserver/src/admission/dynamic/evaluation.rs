@@ -7,9 +7,11 @@ use std::{
 };
 
 use api::{
-    Node, Object,
-    admissionregistration::expressions::{Compiler, Expression, Input, Usage},
+    groups::admissionregistration::expressions::{Compiler, Expression, Input, Usage},
     kind::Kind,
+};
+use apimachinery::{
+    Node, Object,
     selector::FieldSelector,
     view::{
         List,

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use api::{
+use apimachinery::{
     Object,
     view::{View as _, admissionregistration::v1::MutatingWebhookConfiguration},
 };

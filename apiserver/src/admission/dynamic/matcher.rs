@@ -1,8 +1,8 @@
 //! Decides whether a policy, binding or webhook applies to a request: rules, scope, match policy and selectors.
 
-use api::{
+use api::kind::Kind;
+use apimachinery::{
     Object,
-    kind::Kind,
     selector::LabelSelector,
     view::{
         Any, View as _,

@@ -1,13 +1,15 @@
 //! MutatingAdmissionPolicy: evaluates apply configurations and JSON patches, and applies them to the object.
 
 use api::{
-    Object,
-    admissionregistration::expressions::{Compiler, Expression, Usage},
-    json::{self, Problem},
+    groups::admissionregistration::expressions::{Compiler, Expression, Usage},
     kind::Kind,
     managed_fields, patch,
-    schema::FieldKind,
     status::{Cause, Reason, Status},
+};
+use apimachinery::{
+    Object,
+    codec::json::{self, Problem},
+    schema::FieldKind,
     view::{View as _, admissionregistration::v1::MutatingAdmissionPolicy},
 };
 use cel::{Arena, Context, Value, limits::VALUE_DEPTH};

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use api::{
-    Node, Object,
-    admissionregistration::expressions::{Compiler, Expression, Input},
+    groups::admissionregistration::expressions::{Compiler, Expression, Input},
     kind::Kind,
+    status::Status,
+};
+use apimachinery::{
+    Node, Object,
     schema::split_api_version,
     selector::LabelSelector,
-    status::Status,
     view::{
         View as _,
         admissionregistration::v1::{ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding},

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use api::Object;
+use apimachinery::Object;
 
 /// The state of one kind of hook across both rounds. `K` identifies an invocation.
 pub(super) struct Reinvocation<K> {

@@ -9,12 +9,10 @@ use std::{
 };
 
 use api::{
-    Object,
     kind::Kind,
     status::{Grouped, Status},
-    stored::StoredObject,
-    view,
 };
+use apimachinery::{Object, stored::StoredObject, view};
 use serde_json::{Map, Value, json};
 
 use super::hooks::Hooks;

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 
 use api::{
-    Object,
-    admissionregistration::expressions::{Compiler, Expression, Usage},
-    size::clip,
+    groups::admissionregistration::expressions::{Compiler, Expression, Usage},
     status::{Cause, Reason},
+};
+use apimachinery::{
+    Object,
+    size::clip,
     view::{View as _, admissionregistration::v1::ValidatingAdmissionPolicy},
 };
 use cel::{Arena, Value, limits::REQUEST_COST};

@@ -1,8 +1,7 @@
 //! Selects the webhooks of a request and calls them: mutating ones in order, validating ones concurrently.
 
-use api::{
-    Object, admissionregistration::expressions::Compiler, kind::Kind, view::admissionregistration::v1::MutatingWebhook,
-};
+use api::{groups::admissionregistration::expressions::Compiler, kind::Kind};
+use apimachinery::{Object, view::admissionregistration::v1::MutatingWebhook};
 use futures_util::future::join_all;
 
 use super::{

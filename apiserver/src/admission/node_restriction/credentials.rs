@@ -1,9 +1,11 @@
 //! The credentials that a node may ask for: its own certificates, and the tokens and certificates that its pods mount.
 
 use api::{
-    Object,
-    certificates::v1::certificate_signing_request::request_der,
+    groups::certificates::v1::certificate_signing_request::request_der,
     status::{Grouped, Status},
+};
+use apimachinery::{
+    Object,
     view::{
         View as _,
         authentication::v1::TokenRequest,

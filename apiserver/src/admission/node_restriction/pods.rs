@@ -1,6 +1,6 @@
 //! What a node may do to pods: create mirror pods of its own, report the status of its pods, and delete them.
 
-use api::{
+use apimachinery::{
     Object,
     view::{Any, View as _, core::v1::Pod},
 };

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use api::view::{
-    Entries, View as _,
-    core::v1::{Container, PodSpec, PodTemplateSpec, Probe, SecurityContext, Volume},
+use apimachinery::{
+    facts::security::{APP_ARMOR_PREFIX, Profile, SAFE_SYSCTLS, SECCOMP_OF_POD, SECCOMP_PREFIX},
+    view::{
+        Entries, View as _,
+        core::v1::{Container, PodSpec, PodTemplateSpec, Probe, SecurityContext, Volume},
+    },
 };
-use apimachinery::facts::security::{APP_ARMOR_PREFIX, Profile, SAFE_SYSCTLS, SECCOMP_OF_POD, SECCOMP_PREFIX};
 
 use super::{Level, minor_version};
 
@@ -416,7 +418,11 @@ mod tests {
     /// Checks the spec as a tree, as admission does.
     fn violations(level: Level, version: &str, spec: &Value) -> Option<String> {
         let pod = json!({ "spec": spec }).to_string();
-        let pod = api::json::decode(PodTemplateSpec::TYPE, pod.as_bytes(), api::json::Options::LENIENT);
+        let pod = apimachinery::codec::json::decode(
+            PodTemplateSpec::TYPE,
+            pod.as_bytes(),
+            apimachinery::codec::json::Options::LENIENT,
+        );
         super::violations(level, version, PodTemplateSpec::of(&pod.unwrap().object))
     }
 

@@ -1,8 +1,8 @@
 //! The quota evaluator of ResourceClaims: devices by class, and as the extended resources that their classes stand for.
 
-use api::{
+use api::kind::Kind;
+use apimachinery::{
     Object,
-    kind::Kind,
     quantity::Quantity,
     stored::Part,
     view::{

@@ -1,6 +1,7 @@
 //! `kontiki.io/object-bytes`: the stored size of a namespace's objects.
 
-use api::{kind::Kind, quantity::Quantity};
+use api::kind::Kind;
+use apimachinery::quantity::Quantity;
 use store::View;
 
 use super::{Quota, scope};

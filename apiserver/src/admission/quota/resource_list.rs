@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use api::{
+use apimachinery::facts::resources::{self, raise};
+pub(crate) use apimachinery::facts::resources::{Amounts, add};
+use apimachinery::{
     Map, Node, Object,
+    collect::CollectMap as _,
     quantity::Quantity,
     view::{
         Any, Entries, View as _,
         core::v1::{Container, Pod, PodSpec, PodStatus, ResourceRequirements},
     },
 };
-use apimachinery::collect::CollectMap as _;
-use apimachinery::facts::resources::{self, raise};
-pub(crate) use apimachinery::facts::resources::{Amounts, add};
 
 /// The quantities of a map; what cannot be read counts as nothing, validation reports it.
 pub(crate) fn amounts(map: Entries<'_, Any<'_>>) -> Amounts {
@@ -97,9 +97,9 @@ mod tests {
     #[test]
     fn a_pod_asks_for_what_it_needs_at_its_hungriest() {
         let pod = |text: &str| {
-            let ty = api::schema::object_type("", "v1", "Pod").unwrap();
-            let json = api::yaml::to_json(text).unwrap();
-            api::json::decode(ty, &json, api::json::Options::CHECKED).unwrap().object
+            let ty = apimachinery::schema::object_type("", "v1", "Pod").unwrap();
+            let json = apimachinery::codec::yaml::to_json(text).unwrap();
+            apimachinery::codec::json::decode(ty, &json, apimachinery::codec::json::Options::CHECKED).unwrap().object
         };
         for (spec, requests) in [
             ("containers: [{resources: {requests: {cpu: 1, memory: 1Gi}}}, {resources: {requests: {cpu: 500m}}}]", {

@@ -1,9 +1,8 @@
 //! Quota scopes: which objects a quota applies to.
 
-use api::{
+use api::{groups::core::v1::pod::quality_of_service_class, kind::Kind};
+use apimachinery::{
     Object,
-    core::v1::pod::quality_of_service_class,
-    kind::Kind,
     view::{
         View as _,
         core::v1::{Affinity, PersistentVolumeClaim, Pod, PodAffinity, ResourceQuotaSpec},
@@ -86,8 +85,10 @@ mod tests {
     fn scopes_tell_pods_apart() {
         let kind = api::kind::lookup("", "v1", "pods").unwrap();
         let text = "spec: {activeDeadlineSeconds: 5, priorityClassName: high, containers: [{resources: {requests: {cpu: 1}}}]}";
-        let json = api::yaml::to_json(text).unwrap();
-        let pod = api::json::decode(kind.ty, &json, api::json::Options::CHECKED).unwrap().object;
+        let json = apimachinery::codec::yaml::to_json(text).unwrap();
+        let pod = apimachinery::codec::json::decode(kind.ty, &json, apimachinery::codec::json::Options::CHECKED)
+            .unwrap()
+            .object;
         let selector = |operator: &str, values: &[&str]| {
             json!({ "scopeSelector": { "matchExpressions": [
                 { "scopeName": "PriorityClass", "operator": operator, "values": values },

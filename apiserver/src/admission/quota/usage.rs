@@ -1,14 +1,14 @@
 //! Quota evaluators: the resources that one object uses.
 
-use api::{
+use api::kind::Kind;
+use apimachinery::{
     Object,
-    kind::Kind,
+    facts::{class::storage_class_of, pod::is_terminal},
     view::{
         Any, View as _,
         core::v1::{Container, PersistentVolumeClaim, Pod, ResourceRequirements, Service, ServiceSpec},
     },
 };
-use apimachinery::facts::{class::storage_class_of, pod::is_terminal};
 use jiff::SignedDuration;
 
 use crate::admission::quota::devices;
@@ -70,7 +70,7 @@ fn is_overdue(pod: Pod<'_>) -> bool {
     let grace = pod.metadata().deletion_grace_period_seconds().unwrap_or_default();
     let end = pod.metadata().deletion_timestamp().as_time();
     let overdue = end.and_then(|end| end.checked_add(SignedDuration::from_secs(grace)).ok());
-    overdue.is_some_and(|overdue| overdue < api::clock::now())
+    overdue.is_some_and(|overdue| overdue < apimachinery::clock::now())
 }
 
 /// Requests and limits under the names of quotas.
@@ -150,8 +150,13 @@ mod tests {
 
     fn object(plural: &str, text: &str) -> (&'static Kind, Object) {
         let kind = api::kind::lookup("", "v1", plural).unwrap();
-        let json = api::yaml::to_json(text).unwrap();
-        (kind, api::json::decode(kind.ty, &json, api::json::Options::CHECKED).unwrap().object)
+        let json = apimachinery::codec::yaml::to_json(text).unwrap();
+        (
+            kind,
+            apimachinery::codec::json::decode(kind.ty, &json, apimachinery::codec::json::Options::CHECKED)
+                .unwrap()
+                .object,
+        )
     }
 
     #[test]

@@ -2,16 +2,15 @@
 
 use std::net::IpAddr;
 
-use api::{
+use apimachinery::{
     Object,
+    cidr::Cidr,
     validation::{Errors, Path},
     view::{
         List, View as _,
         core::v1::{Service, ServiceSpec},
     },
 };
-
-use apimachinery::cidr::Cidr;
 
 const TWO_FAMILIES: &str = "must be 'RequireDualStack' or 'PreferDualStack' when multiple IP families are specified";
 

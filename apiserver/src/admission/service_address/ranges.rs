@@ -1,7 +1,8 @@
 //! The ranges of Service addresses: the configured ones, then those that ServiceCIDRs add.
 
-use api::{
+use apimachinery::{
     Object,
+    cidr::Cidr,
     stored::Part,
     validation::{Errors, Path},
     view::{
@@ -9,7 +10,6 @@ use api::{
         networking::v1::{ServiceCIDR, ServiceCIDRSpec},
     },
 };
-use apimachinery::cidr::Cidr;
 
 use crate::admission::{Change, Operation};
 use crate::{error::Result, registry::storage::part_of};

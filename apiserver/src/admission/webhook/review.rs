@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use api::{
-    json,
+use api::status::{Cause, Details, Reason, Status};
+use apimachinery::{
+    codec::json,
     size::{self, clip},
-    status::{Cause, Details, Reason, Status},
     view::{View as _, meta},
 };
 use base64::{Engine, prelude::BASE64_STANDARD};

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use api::view::{View as _, core::v1::Service};
+use apimachinery::view::{View as _, core::v1::Service};
 use bytes::Bytes;
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use serde_json::value::RawValue;

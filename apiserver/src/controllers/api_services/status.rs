@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use api::{
-    apiregistration::v1::api_service::KIND,
-    view::{View as _, apiregistration::v1::APIService},
-};
+use api::groups::apiregistration::v1::api_service::KIND;
+use apimachinery::view::{View as _, apiregistration::v1::APIService};
 use http::Method;
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -60,7 +58,7 @@ async fn settle(writer: &Writer, server: &Server, api_service: APIService<'_>) -
     if !verdict.is_available() && old.reason() != LOCAL && age < wait {
         return false;
     }
-    let now = api::time::format(server.config.env.now());
+    let now = apimachinery::time::format(server.config.env.now());
     let since = old.last_transition_time().as_str().filter(|_| old.status() == status).unwrap_or(&now);
     let new = json!({
         "type": AVAILABLE, "status": status, "reason": verdict.reason, "message": verdict.message, "lastTransitionTime": since,

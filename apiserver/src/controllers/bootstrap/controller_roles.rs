@@ -3,7 +3,7 @@
 //! Kontiki's controllers run as one user. These roles are for an external kube-controller-manager, and for bindings
 //! that refer to them.
 
-use api::view::{View as _, rbac::v1::PolicyRule};
+use apimachinery::view::{View as _, rbac::v1::PolicyRule};
 use serde_json::{Value, json};
 
 use super::policy::{READ, Rule, metadata, rule, words};

@@ -1,12 +1,12 @@
 //! Default objects other than roles.
 
-use api::{
-    scheduling::v1::priority_class,
-    view::{View as _, apiregistration::v1::APIServiceSpec},
-};
+use api::groups::scheduling::v1::priority_class;
 use serde_json::{Value, json};
 
-use apimachinery::cidr::Cidr;
+use apimachinery::{
+    cidr::Cidr,
+    view::{View as _, apiregistration::v1::APIServiceSpec},
+};
 
 use crate::{
     discovery::{

@@ -4,7 +4,7 @@
 
 use std::net::IpAddr;
 
-use api::{
+use apimachinery::{
     stored::StoredObject,
     view::{
         self, View as _,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::view::{
+use apimachinery::view::{
     View as _,
     flowcontrol::v1::{FlowSchema, FlowSchemaCondition},
 };
@@ -50,7 +50,7 @@ async fn set_condition(writer: &Writer, server: &Server, schema: &Value, danglin
     if present.is_some_and(|present| present.message() == wanted.message()) {
         return true;
     }
-    let now = || api::time::format(server.config.env.now()).into();
+    let now = || apimachinery::time::format(server.config.env.now()).into();
     let since = present.map_or_else(now, |present| present.last_transition_time().to_json());
     FlowSchemaCondition::edit(&mut condition).last_transition_time().set_json(since);
     let others = before.iter().filter(|other| other.type_() != "Dangling");

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
-use api::view::{self, View as _, discovery::v1::EndpointSlice};
+use apimachinery::view::{self, View as _, discovery::v1::EndpointSlice};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use store::{

@@ -3,7 +3,7 @@
 //! Kontiki does not use them. They are for an external scheduler, controller manager or cloud controller, under its
 //! usual identity.
 
-use api::view::{View as _, meta::v1::ObjectMeta, rbac::v1::PolicyRule};
+use apimachinery::view::{View as _, meta::v1::ObjectMeta, rbac::v1::PolicyRule};
 use serde_json::{Value, json};
 
 use super::policy::{AUTHENTICATION, READ, Rule, metadata, rule};

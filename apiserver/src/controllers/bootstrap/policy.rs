@@ -3,7 +3,7 @@
 //! Lists are written as space-separated words, and `core` is the unnamed group. `admin`, `edit` and `view` start with
 //! rules, and are then aggregated from labelled roles in this file and elsewhere.
 
-use api::view::{View as _, meta::v1::ObjectMeta};
+use apimachinery::view::{View as _, meta::v1::ObjectMeta};
 use serde_json::{Value, json};
 
 /// Groups, resources, verbs. `RESOURCE=NAME` stands for one object.

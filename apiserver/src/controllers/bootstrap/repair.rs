@@ -1,6 +1,6 @@
 //! Which edits of a built-in object stay, and which are undone. It does no I/O.
 
-use api::view::{
+use apimachinery::view::{
     self, Any, List, Place, Unstructured, View as _,
     core::v1::Service,
     discovery::v1::EndpointSlice,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::{
+use apimachinery::{
     schema::split_api_version,
     view::{CommonStatus, Unstructured, View as _},
 };
@@ -79,7 +79,7 @@ impl Writer {
     fn get(&self, desired: &Value) -> Option<(Value, i64)> {
         let [group, plural, namespace, name] = self.identity(desired)?;
         let object = self.server.storage.local(group, plural, namespace, name)?;
-        Some((api::json::to_value(object.json()).ok()?, object.revision()))
+        Some((apimachinery::codec::json::to_value(object.json()).ok()?, object.revision()))
     }
 
     /// The object's key in the store.
@@ -162,7 +162,7 @@ pub(super) fn accepted(object: &str, sent: (StatusCode, String)) -> bool {
 
 /// A status whose conditions are as they are from now on.
 fn with_times(mut status: Value, now: jiff::Timestamp) -> Value {
-    let now = api::time::format(now);
+    let now = apimachinery::time::format(now);
     for mut condition in CommonStatus::edit(&mut status).conditions().iter_mut() {
         condition.last_transition_time().set(now.as_str());
     }

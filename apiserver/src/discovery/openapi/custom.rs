@@ -1,9 +1,7 @@
 //! OpenAPI definitions of custom resources: the CRD's schema plus the common object fields.
 
-use api::{
-    kind::Kind,
-    view::{View as _, apiextensions::v1::JSONSchemaProps},
-};
+use api::kind::Kind;
+use apimachinery::view::{View as _, apiextensions::v1::JSONSchemaProps};
 use serde_json::{Map, Value, json};
 
 use super::Dialect;
@@ -34,7 +32,7 @@ pub(super) fn definitions(custom: &Custom, dialect: Dialect) -> [(String, Value)
 
 /// The definition of an object.
 fn definition(custom: &Custom, dialect: Dialect) -> Value {
-    let mut schema = api::json::to_value(custom.schema.as_bytes()).unwrap_or_default();
+    let mut schema = apimachinery::codec::json::to_value(custom.schema.as_bytes()).unwrap_or_default();
     // A client of version 2 refuses every field that a list of properties lacks.
     if !schema.is_object() || dialect == Dialect::V2 && preserves_unknown(&schema) {
         schema = json!({ "type": "object" });

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::kind::Kind;
-use api::schema::{self, FieldDef, FieldKind, PatchStrategy, Topology, Type, types};
-use api::view::{View as _, apiextensions::v1::JSONSchemaProps};
-use apimachinery::collect::CollectMap as _;
+use apimachinery::{
+    collect::CollectMap as _,
+    schema::{self, FieldDef, FieldKind, PatchStrategy, Topology, Type, types},
+    view::{View as _, apiextensions::v1::JSONSchemaProps},
+};
 use serde_json::{Map, Value, json};
 
 use super::descriptions::Description;

@@ -1,7 +1,7 @@
 //! OpenAPI operations, one per kind and verb.
 
 use api::kind::{Kind, Subresource};
-use api::schema::{self, Type, types};
+use apimachinery::schema::{self, Type, types};
 use serde_json::{Map, Value, json};
 
 use super::Dialect;

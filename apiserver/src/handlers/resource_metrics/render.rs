@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use api::{
+use apimachinery::{
     quantity,
     stored::Header,
     view::{View as _, meta::v1::ObjectMeta},

@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 
-use api::{
+use api::status::{Grouped, Status};
+use apimachinery::{
     Object,
-    status::{Grouped, Status},
     view::{
         View as _,
         core::v1::{Container, EphemeralContainer, Pod},

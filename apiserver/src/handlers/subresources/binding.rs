@@ -1,9 +1,9 @@
 //! `binding`: assigns a pod to a node, once.
 
-use api::{
+use api::status::{Grouped, Status};
+use apimachinery::{
     Object,
     env::InjectedBug,
-    status::{Grouped, Status},
     view::{
         View as _,
         core::v1::{Binding, Pod, PodCondition},
@@ -45,7 +45,7 @@ pub(super) async fn create(context: &RequestContext, body: Body) -> Result<Respo
 
     let revision = parse_revision(binding.resource_version())?;
     let target = Binding::of(&binding).target();
-    if !matches!(target.kind(), "" | "Node") || !api::names::dns1123_subdomain(target.name()).is_empty() {
+    if !matches!(target.kind(), "" | "Node") || !apimachinery::names::dns1123_subdomain(target.name()).is_empty() {
         return Err(Status::bad_request("a binding must have a target of kind Node with a valid name").into());
     }
     let draft = |live: Option<&Live>| {
@@ -93,7 +93,7 @@ fn bind(pod: &mut Object, binding: &Object, now: Timestamp) {
     status.conditions().push_with(|condition| {
         condition.type_().set("PodScheduled");
         condition.status().set("True");
-        condition.last_transition_time().set(api::time::format(now));
+        condition.last_transition_time().set(apimachinery::time::format(now));
     });
 }
 

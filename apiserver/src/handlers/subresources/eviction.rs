@@ -1,8 +1,8 @@
 //! `eviction`: deletes a pod if its PodDisruptionBudget allows it.
 
-use api::{
+use api::status::Status;
+use apimachinery::{
     Object,
-    status::Status,
     view::{
         View as _,
         core::v1::{Pod, PodCondition},
@@ -63,7 +63,7 @@ fn note(pod: &mut Object, now: Timestamp) {
     pod.status().conditions().push_with(|condition| {
         condition.type_().set("DisruptionTarget");
         condition.status().set("True");
-        condition.last_transition_time().set(api::time::format(now));
+        condition.last_transition_time().set(apimachinery::time::format(now));
         condition.reason().set("EvictionByEvictionAPI");
         condition.message().set("Eviction API: evicting");
     });

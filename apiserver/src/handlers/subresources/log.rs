@@ -1,11 +1,11 @@
 //! `log`: streams a container's log from its node agent.
 
-use api::{
-    status::{Grouped, Reason, Status},
+use api::status::{Grouped, Reason, Status};
+use apimachinery::{
+    percent,
     validation::{Errors, Path},
     view::{View as _, core::v1::Pod},
 };
-use apimachinery::percent;
 use axum::{body::Body, response::Response};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;

@@ -1,9 +1,11 @@
 //! `scale`: reads and writes the replica count of any scalable kind.
 
 use api::{
-    Map, Node, Object,
     kind::ScaleFields,
     status::{Grouped, Status},
+};
+use apimachinery::{
+    Map, Node, Object,
     validation::{Errors, Path},
     view::{self, View as _, autoscaling::v1::Scale},
 };
@@ -185,7 +187,7 @@ fn scale(object: &Object, revision: i64, expected: &Expected<'_>, fields: &Scale
         // A custom resource has it as text.
         Some(Node::Str(selector)) => editor.status().selector().set(&**selector),
         Some(selector) => {
-            let selector = api::selector::LabelSelector::from_object(selector).unwrap_or_default();
+            let selector = apimachinery::selector::LabelSelector::from_object(selector).unwrap_or_default();
             editor.status().selector().set(selector.to_string());
         }
         None => {}

@@ -3,12 +3,11 @@
 //! Nothing is translated, because the agent supports every client protocol. The API server only authorizes the request,
 //! finds the container's node and copies bytes.
 
-use api::{
-    Object,
-    status::Status,
+use api::status::Status;
+use apimachinery::{
+    Object, percent,
     view::{View as _, core::v1::Pod},
 };
-use apimachinery::percent;
 use axum::{body::Body, response::Response};
 use http::{HeaderMap, Request, header};
 

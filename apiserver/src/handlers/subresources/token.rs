@@ -1,8 +1,8 @@
 //! `token`: issues a service account token (TokenRequest), optionally bound to an object.
 
-use api::{
+use api::status::Status;
+use apimachinery::{
     Object,
-    status::Status,
     stored::Part,
     validation::{Errors, Path},
     view::{
@@ -79,13 +79,13 @@ pub(super) async fn create(context: &RequestContext, body: Body) -> Result<Respo
     let mut response = TokenRequest::edit(&mut request);
     response.metadata().name().set(account.name());
     response.metadata().namespace().set(account.namespace());
-    response.metadata().creation_timestamp().set(api::time::format(now));
+    response.metadata().creation_timestamp().set(apimachinery::time::format(now));
     response.spec().audiences().set(audiences);
     response.spec().expiration_seconds().set(seconds);
     if !options.dry_run {
         response.status().token().set(token);
     }
-    response.status().expiration_timestamp().set(api::time::format(expires));
+    response.status().expiration_timestamp().set(apimachinery::time::format(expires));
     Ok(respond(StatusCode::CREATED, context.encoding, encode::body(&request, context.encoding).into()))
 }
 
@@ -141,7 +141,7 @@ async fn bound(context: &RequestContext, target: BoundObjectReference<'_>, accou
     let kind = target.kind();
     let name = target.name();
     let storage = &context.server.storage;
-    let (group, version) = api::schema::split_api_version(target.api_version());
+    let (group, version) = apimachinery::schema::split_api_version(target.api_version());
     let plural = match (group, kind) {
         ("", "Pod") => "pods",
         ("", "Secret") => "secrets",

@@ -1,9 +1,7 @@
 //! POST: creates an object, with a given or generated name.
 
-use api::{
-    status::{Reason, Status},
-    view::{self, View as _, meta::v1::ObjectMeta},
-};
+use api::status::{Reason, Status};
+use apimachinery::view::{self, View as _, meta::v1::ObjectMeta};
 use axum::{body::Body, response::Response};
 use http::StatusCode;
 

@@ -1,8 +1,8 @@
 //! DELETE: immediately, gracefully, or when the last finalizer is removed.
 
-use api::{
+use api::status::Status;
+use apimachinery::{
     Object,
-    status::Status,
     view::{self, Unstructured, View as _, meta::v1::ObjectMeta},
 };
 use axum::{body::Body, response::Response};
@@ -63,8 +63,9 @@ pub(crate) async fn options(context: &RequestContext, body: Body) -> Result<Dele
         MediaType::Json => body::check_size(&bytes).map(|()| bytes.to_vec())?,
         MediaType::Yaml => body::yaml(&bytes)?,
         MediaType::Protobuf => {
-            let object = api::protobuf::decode(&bytes).map_err(|error| Status::bad_request(error.to_string()))?;
-            api::json::encode(&object)
+            let object = apimachinery::codec::protobuf::decode(&bytes)
+                .map_err(|error| Status::bad_request(error.to_string()))?;
+            apimachinery::codec::json::encode(&object)
         }
     };
     let value: serde_json::Value =
@@ -206,7 +207,7 @@ fn hurry(object: &mut Object, grace: i64, now: Timestamp) {
 
 fn set_end(object: &mut Object, began: Timestamp, grace: i64) {
     let end = began.checked_add(SignedDuration::from_secs(grace)).unwrap_or(Timestamp::MAX);
-    ObjectMeta::edit(object.metadata_mut()).deletion_timestamp().set(api::time::format(end));
+    ObjectMeta::edit(object.metadata_mut()).deletion_timestamp().set(apimachinery::time::format(end));
     ObjectMeta::edit(object.metadata_mut()).deletion_grace_period_seconds().set(grace);
 }
 

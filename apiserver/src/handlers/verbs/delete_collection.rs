@@ -1,6 +1,7 @@
 //! DELETE of a collection: deletes each selected object separately.
 
-use api::{status::Reason, stored::StoredObject};
+use api::status::Reason;
+use apimachinery::stored::StoredObject;
 use axum::{body::Body, response::Response};
 use futures_util::future::try_join_all;
 use http::StatusCode;

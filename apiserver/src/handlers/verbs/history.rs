@@ -3,7 +3,8 @@
 //! A watch from an old revision shows the same, so the caller needs the verb `watch` as well as `get`. The cost is one
 //! index lookup for each version.
 
-use api::{json, status::Status};
+use api::status::Status;
+use apimachinery::codec::json;
 use axum::response::Response;
 use http::StatusCode;
 use serde::Serialize;
@@ -57,7 +58,7 @@ pub(super) async fn history(context: &RequestContext) -> Result<Response> {
     let hidden_until = context.first_readable_after(0, "watch").await.unwrap_or(0);
     let key = context.target().key();
     let now = context.env().now();
-    let time_of = |revision| context.server.timeline.time_of(revision, now).map(api::time::format);
+    let time_of = |revision| context.server.timeline.time_of(revision, now).map(apimachinery::time::format);
     let mut history = History {
         kind: "History",
         api_version: "kontiki.io/v1",

@@ -1,10 +1,12 @@
 //! PATCH in its four forms: JSON patch, merge patch, strategic merge patch, server-side apply.
 
 use api::{
-    Object,
-    json::{self, Decoded, Problem},
     managed_fields, patch,
     status::{Grouped, Status},
+};
+use apimachinery::{
+    Object,
+    codec::json::{self, Decoded, Problem},
     validation::{Errors, Path},
     view::{self, View as _, meta::v1::ObjectMeta},
 };

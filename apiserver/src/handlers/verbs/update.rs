@@ -1,8 +1,8 @@
 //! PUT: replaces an object or its subresource.
 
-use api::{
+use api::status::Status;
+use apimachinery::{
     Object,
-    status::Status,
     validation::{Errors, Path, Value},
 };
 use axum::{body::Body, response::Response};

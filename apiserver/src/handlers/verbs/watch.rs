@@ -2,7 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use api::{env::InjectedBug, status::Status};
+use api::status::Status;
+use apimachinery::env::InjectedBug;
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use api::stored::StoredObject;
+use apimachinery::stored::StoredObject;
 use parking_lot::Mutex;
 
 use super::Storage;

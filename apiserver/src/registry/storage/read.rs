@@ -2,10 +2,9 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use api::{
-    kind::FieldFilter,
+use api::{kind::FieldFilter, status::Status};
+use apimachinery::{
     selector::{FieldSelector, LabelSelector},
-    status::Status,
     stored::StoredObject,
 };
 use bytes::Bytes;
@@ -55,7 +54,7 @@ impl Selection {
 
     /// Reads the selectors of a request.
     pub(crate) fn parse(resource: &Resource, options: &ListOptions) -> Result<Self> {
-        let bad = |error: api::selector::SelectorError| Error::from(Status::bad_request(error.to_string()));
+        let bad = |error: apimachinery::selector::SelectorError| Error::from(Status::bad_request(error.to_string()));
         let terms = |text: &str| text.matches(',').count() + 1;
         if terms(&options.label_selector) > SELECTOR_VALUES_MAX || terms(&options.field_selector) > SELECTOR_TERMS_MAX {
             return Err(selector_too_long());

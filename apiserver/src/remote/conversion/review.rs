@@ -1,12 +1,13 @@
 //! ConversionReview: writes the request, and checks the response.
 
-use api::{
-    Object, json,
-    kind::Kind,
+use api::kind::Kind;
+use apimachinery::{
+    Object,
+    codec::json,
+    meta,
     validation::{Errors, Path},
     view::{View as _, meta::v1::ObjectMeta},
 };
-use apimachinery::meta;
 use serde::Deserialize;
 
 use crate::remote::service_dialer::webhook::Envelope;
@@ -92,7 +93,7 @@ fn converted<'a>(protocol: &str, uid: &str, body: &'a [u8]) -> Result<Vec<&'a st
 }
 
 fn decode(text: &[u8], to: &Kind) -> Result<Object, String> {
-    api::size::check_json(text).map_err(|error| error.to_string())?;
+    apimachinery::size::check_json(text).map_err(|error| error.to_string())?;
     let found = json::peek_type_meta(text).map_err(|error| error.to_string())?;
     let expected = to.api_version();
     if *found.api_version != *expected {

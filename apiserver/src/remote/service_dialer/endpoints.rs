@@ -1,6 +1,6 @@
 //! Finds the endpoints of a target in the local replica.
 
-use api::{
+use apimachinery::{
     stored::Part,
     view::{View as _, core::v1::ServiceSpec, discovery::v1::EndpointSlice},
 };

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use api::view::{Any, View as _, admissionregistration::v1::WebhookClientConfig};
+use apimachinery::view::{Any, View as _, admissionregistration::v1::WebhookClientConfig};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use http::{Request, Response, Uri, header};
@@ -143,7 +143,7 @@ impl<'a> Envelope<'a> {
     pub(crate) fn parse(body: &'a [u8]) -> Result<Self, String> {
         let malformed = |error| format!("couldn't get version/kind; json parse error: {error}");
         let [api_version, kind, response] =
-            api::json::members(body, ["apiVersion", "kind", "response"]).map_err(malformed)?;
+            apimachinery::codec::json::members(body, ["apiVersion", "kind", "response"]).map_err(malformed)?;
         Ok(Self {
             api_version: serde_json::from_str(api_version).map_err(malformed)?,
             kind: serde_json::from_str(kind).map_err(malformed)?,

@@ -2,7 +2,7 @@
 //!
 //! Lists are written as space-separated words.
 
-use api::view::{
+use apimachinery::view::{
     View as _,
     flowcontrol::v1::{FlowSchemaSpec, ResourcePolicyRule},
 };
@@ -272,7 +272,12 @@ mod tests {
             let kind = api::kind::lookup_kind("flowcontrol.apiserver.k8s.io", "v1", value["kind"].as_str().unwrap());
             let kind = kind.unwrap();
             let text = value.to_string();
-            let decoded = api::json::decode(kind.ty, text.as_bytes(), api::json::Options::CHECKED).unwrap();
+            let decoded = apimachinery::codec::json::decode(
+                kind.ty,
+                text.as_bytes(),
+                apimachinery::codec::json::Options::CHECKED,
+            )
+            .unwrap();
             assert_eq!(decoded.problems, [], "{text}");
             let mut object = decoded.object;
             kind.default(&mut object);

@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
 };
 
-use api::view::{
+use apimachinery::view::{
     View as _,
     flowcontrol::v1::{LimitedPriorityLevelConfiguration, PriorityLevelConfiguration},
 };

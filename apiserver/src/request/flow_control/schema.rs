@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::view::flowcontrol::v1::{FlowSchema, PriorityLevelConfiguration};
+use apimachinery::view::flowcontrol::v1::{FlowSchema, PriorityLevelConfiguration};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use serde::Deserialize;
 

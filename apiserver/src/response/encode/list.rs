@@ -1,7 +1,7 @@
 //! Encodes lists. JSON streams the stored bytes, protobuf is transcoded from them, and other encodings decode the
 //! objects.
 
-use api::{Object, stored::StoredObject};
+use apimachinery::{Object, stored::StoredObject};
 use axum::body::Body;
 use bytes::Bytes;
 
@@ -50,7 +50,7 @@ pub(crate) async fn list(
     }
     if encoding.media == MediaType::Protobuf {
         let json = |stored: &StoredObject| -> Result<Vec<u8>> {
-            Ok(api::json::encode_struct(&decode(resource, stored)?.body))
+            Ok(apimachinery::codec::json::encode_struct(&decode(resource, stored)?.body))
         };
         let objects = page.objects.iter().map(json).collect::<Result<Vec<_>>>()?;
         return copied(resource, &page.about, objects, encoding, gzip).await;
@@ -91,11 +91,11 @@ fn json_list(resource: &Resource, page: &Page, target: Target) -> Result<Vec<u8>
         let object = decode(resource, stored)?;
         if whole && resource.kind.custom.is_some() {
             // Clients have no type for such objects: each says its kind.
-            api::json::write_object(&mut out, &object);
+            apimachinery::codec::json::write_object(&mut out, &object);
         } else if whole {
-            out.extend_from_slice(&api::json::encode_struct(&object.body));
+            out.extend_from_slice(&apimachinery::codec::json::encode_struct(&object.body));
         } else {
-            api::json::write_object(&mut out, &partial(object));
+            apimachinery::codec::json::write_object(&mut out, &partial(object));
         }
     }
     out.extend_from_slice(b"]}");

@@ -5,10 +5,11 @@
 
 use std::{ops::Range, sync::Arc};
 
-use api::{
-    Struct, protobuf,
+use api::status::Status;
+use apimachinery::{
+    Struct,
+    codec::protobuf,
     schema::Type,
-    status::Status,
     view::{
         View as _,
         meta::v1::{ListMeta, PartialObjectMetadata},

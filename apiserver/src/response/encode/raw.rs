@@ -1,6 +1,6 @@
 //! Stored objects that are parsed only up to their metadata, which is enough to send them unchanged.
 
-use api::stored::FORMAT_JSON;
+use apimachinery::stored::FORMAT_JSON;
 use bytes::Bytes;
 
 /// Kind and apiVersion, which stand before the metadata, are no longer than this.
@@ -55,7 +55,7 @@ impl Raw {
 
 #[cfg(test)]
 mod tests {
-    use api::stored::StoredObject;
+    use apimachinery::stored::StoredObject;
 
     use super::*;
 

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use api::{
+use api::status::Status;
+use apimachinery::{
     Object,
-    status::Status,
     view::{self, View as _, meta::v1::ObjectMeta},
 };
 

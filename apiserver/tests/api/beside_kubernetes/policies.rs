@@ -154,7 +154,7 @@ async fn failed_checks(server: &mut Connection, marker: &str) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn policies_give_the_verdicts_of_kube_apiserver() {
-    let cases: Vec<Case> = serde_json::from_slice(&api::yaml::to_json(CASES).unwrap()).unwrap();
+    let cases: Vec<Case> = serde_json::from_slice(&apimachinery::codec::yaml::to_json(CASES).unwrap()).unwrap();
     let (ours, theirs) = tokio::join!(Fixture::start(), KubeApiserver::start_with(&BETA));
     let connection = super::handshake(ours.connect(Some(Fixture::admin()))).await.unwrap();
     let (ours, theirs) =

@@ -14,7 +14,7 @@ const TREES: &str = "/apis/example.com/v1/trees";
 #[track_caller]
 fn read(answer: &Answer, code: u16) -> Value {
     assert_eq!(answer.code, code, "{:.600}", answer.text());
-    api::json::to_value(&answer.body).unwrap()
+    apimachinery::codec::json::to_value(&answer.body).unwrap()
 }
 
 async fn define(api: &Fixture, spec: &str) -> Answer {
@@ -66,7 +66,10 @@ async fn patches_reach_the_limit_of_nesting_and_keep_every_key() {
     read(&api.send(Method::PATCH, &own, JSON_PATCH, replace).await, 200);
     assert_eq!(read(&api.merge(&own, &json!({ "spec": { "b": 1 } })).await, 200)["spec"]["a"], odd);
     let yaml = api.get_with(&own, &[("accept", "application/yaml")]).await.text();
-    assert_eq!(api::json::to_value(&api::yaml::to_json(&yaml).unwrap()).unwrap()["spec"]["a"], odd);
+    assert_eq!(
+        apimachinery::codec::json::to_value(&apimachinery::codec::yaml::to_json(&yaml).unwrap()).unwrap()["spec"]["a"],
+        odd
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

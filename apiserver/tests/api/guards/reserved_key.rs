@@ -13,7 +13,7 @@ use crate::harness::{Fixture, SOON};
 const PODS: &str = "/api/v1/namespaces/default/pods";
 
 fn read(json: &[u8]) -> Value {
-    api::json::to_value(json).unwrap()
+    apimachinery::codec::json::to_value(json).unwrap()
 }
 
 /// serde_json would read this map as the number 1.

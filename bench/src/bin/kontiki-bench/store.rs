@@ -21,7 +21,7 @@ use bench::{
     watchers::{self, Watchers},
 };
 use clap::{Parser, ValueEnum};
-use kontiki::EtcdAccess;
+use kontiki_access::etcd::Access as EtcdAccess;
 use nix::sys::signal::Signal;
 use testing::{free_address, kubernetes::Process};
 use tonic::transport::Channel;

@@ -5,7 +5,7 @@ use std::{
     net::SocketAddrV4,
 };
 
-use node_agent::Destinations;
+use node_agent_network::service_proxy::Destinations;
 use serde_json::Value;
 
 use super::{Object, Objects, of_kind};

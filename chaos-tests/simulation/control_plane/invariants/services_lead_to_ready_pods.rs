@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use node_agent::Destinations;
+use node_agent_network::service_proxy::Destinations;
 use tokio::time::Instant;
 
 use super::Evidence;

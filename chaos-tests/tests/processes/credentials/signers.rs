@@ -3,7 +3,7 @@
 use std::{fs, process::Command};
 
 use chaos_tests::{Cluster, cluster::TIMEOUT, command::succeed};
-use kontiki::pki::Pair;
+use kontiki_pki::Pair;
 use serde_json::{Value, json};
 use testing::eventually_blocking;
 

@@ -15,7 +15,7 @@ use std::{
 };
 
 use chaos_tests::{Cluster, cluster::TIMEOUT};
-use kontiki::chaos::{Place, Writer};
+use kontiki_chaos::{Place, Writer};
 use nix::sched::{CloneFlags, setns};
 use testing::eventually_blocking;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use client::percent_encode;
+use apimachinery::percent;
 use http::Method;
 use k8s_openapi::api::autoscaling::v2::{MetricSpec, ObjectMetricSource};
 use tokio::time::timeout;
@@ -29,13 +29,13 @@ fn path(caches: &Caches, namespace: &str, pods: &str, metric: &MetricSpec) -> Re
     let (api, place, query) = match (metric.type_.as_str(), &metric.pods, &metric.object, &metric.external) {
         ("Pods", Some(source), ..) => {
             let query = vec![("labelSelector", pods.to_owned()), ("metricLabelSelector", series(&source.metric)?)];
-            (CUSTOM, format!("pods/*/{}", percent_encode(&source.metric.name)), query)
+            (CUSTOM, format!("pods/*/{}", percent::encode(&source.metric.name)), query)
         }
         ("Object", _, Some(source), _) => {
             (CUSTOM, object(caches, source)?, vec![("metricLabelSelector", series(&source.metric)?)])
         }
         ("External", _, _, Some(source)) => {
-            (EXTERNAL, percent_encode(&source.metric.name), vec![("labelSelector", series(&source.metric)?)])
+            (EXTERNAL, percent::encode(&source.metric.name), vec![("labelSelector", series(&source.metric)?)])
         }
         _ => return Ok(None),
     };
@@ -45,14 +45,14 @@ fn path(caches: &Caches, namespace: &str, pods: &str, metric: &MetricSpec) -> Re
     })?;
     let mut path = format!("/apis/{group}/{version}/namespaces/{namespace}/{place}");
     for (at, (name, value)) in query.iter().filter(|(_, value)| !value.is_empty()).enumerate() {
-        path.push_str(&format!("{}{name}={}", if at == 0 { '?' } else { '&' }, percent_encode(value)));
+        path.push_str(&format!("{}{name}={}", if at == 0 { '?' } else { '&' }, percent::encode(value)));
     }
     Ok(Some(path))
 }
 
 /// An autoscaler sees only its own namespace, whichever one the metric names.
 fn object(caches: &Caches, source: &ObjectMetricSource) -> Result<String, String> {
-    let (object, metric) = (&source.described_object, percent_encode(&source.metric.name));
+    let (object, metric) = (&source.described_object, percent::encode(&source.metric.name));
     let api_version = object.api_version.as_deref().unwrap_or_default();
     let group = api_version.split_once('/').unwrap_or_default().0;
     if group.is_empty() && object.kind == "Namespace" {
@@ -60,7 +60,7 @@ fn object(caches: &Caches, source: &ObjectMetricSource) -> Result<String, String
     }
     let served = caches.resource_of(api_version, &object.kind);
     let served = served.ok_or_else(|| format!("no matches for kind {:?} in group {group:?}", object.kind))?;
-    Ok(format!("{}/{}/{metric}", served.resource, percent_encode(&object.name)))
+    Ok(format!("{}/{}/{metric}", served.resource, percent::encode(&object.name)))
 }
 
 #[cfg(test)]

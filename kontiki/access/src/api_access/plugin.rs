@@ -93,7 +93,7 @@ impl Plugin {
     /// The credential for the next request.
     pub(super) async fn credential(self: Arc<Self>) -> Result<Credential> {
         let mut last = self.last.clone().lock_owned().await;
-        if last.stale_at <= api::clock::now() {
+        if last.stale_at <= apimachinery::clock::now() {
             let plugin = self.clone();
             // On the runtime's blocking pool, an unfinished login would keep the command from ending.
             std::thread::spawn(move || *last = Run::new(&plugin.config, &plugin.first.authority));
@@ -114,7 +114,7 @@ impl Plugin {
 impl Run {
     fn new(config: &ExecConfig, authority: &str) -> Self {
         let decoded = execute(config).and_then(|output| decode(config, &output, authority));
-        let (ended, command) = (api::clock::now(), config.command.as_deref().unwrap_or_default());
+        let (ended, command) = (apimachinery::clock::now(), config.command.as_deref().unwrap_or_default());
         let (outcome, stale_at) = match decoded {
             Ok((credential, expires)) => (Ok(credential), expires),
             Err(error) => (Err(format!("the credential plugin {command:?} {error:#}")), ended + RETRY_PAUSE),

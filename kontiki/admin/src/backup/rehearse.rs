@@ -85,7 +85,8 @@ pub(super) async fn run(args: &RehearseArgs, say: &mut dyn FnMut(&str)) -> Resul
     let verified = verified.context("the cluster's newest backup cannot be restored");
     if let Err(error) = &verified {
         // The controller knows only of the claims, and has recorded a success.
-        let failure = Condition::ready(Status::False, "ClusterBackupFailed", &format!("{error:#}"), api::clock::now());
+        let failure =
+            Condition::ready(Status::False, "ClusterBackupFailed", &format!("{error:#}"), apimachinery::clock::now());
         let earlier = asked.status.and_then(|status| status.last_success_time);
         let change = json!({"status": {"conditions": [failure], "lastSuccessTime": earlier}});
         cluster.patch(&format!("{path}/status"), &change).await.context("cannot record the failure")?;
@@ -112,7 +113,7 @@ async fn ask(cluster: &Cluster, args: &RehearseArgs) -> Result<(String, BackupRe
         ensure!(exists, "there is no namespace {}: see `kubectl get namespaces`", printable(namespace));
     }
     let name = args.namespace.as_ref().map_or_else(|| "all".to_owned(), |namespace| format!("namespace-{namespace}"));
-    let request = Some(api::clock::now().to_string());
+    let request = Some(apimachinery::clock::now().to_string());
     let spec = build!(BackupRehearsalSpec { every: args.every.clone(), namespace: args.namespace.clone(), request });
     let (all, mut change) = (BackupRehearsal::url_path(&(), None), json!({"spec": spec}));
     change["spec"]["namespace"] = json!(args.namespace);
@@ -206,6 +207,6 @@ pub(crate) async fn last_success(connection: &Connection) -> Result<String> {
         return Ok("never; `kontiki backup rehearse` tries the backups".to_owned());
     };
     let scope = namespace.map(|namespace| format!(", of namespace {} only", printable(&namespace)));
-    let seconds = api::clock::now().duration_since(time).as_secs().try_into().unwrap_or(0);
+    let seconds = apimachinery::clock::now().duration_since(time).as_secs().try_into().unwrap_or(0);
     Ok(format!("{} ago{}", age(seconds), scope.unwrap_or_default()))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use api::view::{
+use apimachinery::view::{
     View as _,
     admissionregistration::v1::ValidatingAdmissionPolicyBinding,
     core::v1::{Pod, ResourceQuota},
@@ -51,7 +51,7 @@ const OF_NODES: &[Setting] = &[
     ("seccomp-refuse-socketcall", |it| *it == true, "set seccomp-refuse-socketcall: true"),
 ];
 
-api::view! {
+apimachinery::view! {
     struct GatewayClass, GatewayClassMut {
         "spec" spec: GatewayClassSpec<'a>,
     }

@@ -112,7 +112,7 @@ async fn container(dir: &Path) -> Finding {
     let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
     let name = format!("kontiki-doctor-{:08x}", rand::random::<u32>());
     let existing = dir.ancestors().find(|path| path.exists()).unwrap_or(&dir);
-    match node_agent::test_runtime(&existing.join(&name), &name).await {
+    match node_agent_runtime::self_test::test_runtime(&existing.join(&name), &name).await {
         Ok(()) => Finding::ok("container", "a test container ran"),
         Err(why) => {
             let fix = "fix the warnings above, and look in `dmesg` for the reason; a container must be privileged";

@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use api::view::View as _;
+use apimachinery::view::View as _;
 use client::Kubeconfig;
 use kontiki_access::{cluster::Cluster, clusters};
 use kontiki_host::files;
@@ -79,7 +79,7 @@ fn replace(file: &Path, name: &str, wanted: Option<&Value>) -> Result<()> {
     let file = file.canonicalize()?;
     let metadata = file.metadata()?;
     // The parser's message could quote a credential.
-    let parsed = api::yaml::file::read::<Option<Map<String, Value>>>(&fs::read_to_string(&file)?).ok();
+    let parsed = apimachinery::codec::yaml::file::read::<Option<Map<String, Value>>>(&fs::read_to_string(&file)?).ok();
     let mut config = parsed.with_context(|| format!("{} is not a kubeconfig", file.display()))?.unwrap_or_default();
 
     for key in LISTS {

@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use api::view::metadata;
+use apimachinery::view::metadata;
 use bytes::Bytes;
 use client::masters::SERVER_NAME;
 use futures_util::future::join_all;
@@ -181,7 +181,8 @@ async fn wrong_clock(access: &ApiAccess, name: &str, address: SocketAddr) -> Opt
             )
         }
     };
-    let evidence = format!("has a wrong clock, if this machine's {} is right", api::clock::now().strftime("%F %R UTC"));
+    let evidence =
+        format!("has a wrong clock, if this machine's {} is right", apimachinery::clock::now().strftime("%F %R UTC"));
     differs.then(|| Culprit::new(name, None, Symptom::Clock { ahead_seconds: 0 }, Some(evidence)))
 }
 
@@ -218,7 +219,7 @@ async fn connect(access: &ApiAccess, address: SocketAddr) -> Result<TlsStream<Tc
 
 /// A SelfSubjectReview needs no permission, stores nothing, and comes back with the master's time.
 async fn clock_offset(access: &ApiAccess, stream: TlsStream<TcpStream>) -> Result<SignedDuration> {
-    let (mut sender, _) = client::http1::handshake(stream).await?;
+    let (mut sender, _) = client_base::http1::handshake(stream).await?;
     let mut request = Request::post("/apis/authentication.k8s.io/v1/selfsubjectreviews")
         .header(header::HOST, SERVER_NAME)
         .header(header::CONTENT_TYPE, "application/json");
@@ -226,9 +227,9 @@ async fn clock_offset(access: &ApiAccess, stream: TlsStream<TcpStream>) -> Resul
         request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
     }
     let review = json!({ "apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview" });
-    let sent = api::clock::now();
+    let sent = apimachinery::clock::now();
     let response = sender.send_request(request.body(Full::new(Bytes::from(review.to_string())))?).await?;
-    let (received, (head, body)) = (api::clock::now(), response.into_parts());
+    let (received, (head, body)) = (apimachinery::clock::now(), response.into_parts());
     let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(anyhow::Error::from_boxed)?;
     let review: Value = serde_json::from_slice(&body.to_bytes()).unwrap_or_default();
     let time: Timestamp = match metadata(&review).creation_timestamp().as_str() {
@@ -326,7 +327,7 @@ mod tests {
         let (pair, authority) = (authority.issue(&leaf).unwrap(), authority.cert().to_owned());
         let mut config = (*kontiki_pki::tls::server_config(&authority, &pair).unwrap().0).clone();
         let access = ApiAccess { servers: Vec::new(), authority, identity: Some(pair), token: None };
-        let now = api::clock::since_epoch();
+        let now = apimachinery::clock::since_epoch();
         for time in [Duration::ZERO, now, now + Duration::from_secs(400 * 86_400)] {
             config.time_provider = Arc::new(Clock(time));
             let acceptor = TlsAcceptor::from(Arc::new(config.clone()));

@@ -13,7 +13,7 @@ use kontiki_access::{
     culprits::{Culprit, causes},
 };
 use kontiki_preflight::Finding;
-use node_agent::network::impairment::{ImpairedPeer, Symptom};
+use node_agent_network::network::impairment::{ImpairedPeer, Symptom};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 
@@ -198,10 +198,10 @@ fn host(node: &Node) -> Host {
 }
 
 async fn identify(kube: &kube::Client, node: &Node, limit: Duration) -> Result<Reply> {
-    let sent = api::clock::now();
+    let sent = apimachinery::clock::now();
     let request = get(kube, format!("/api/v1/nodes/{}/proxy/diagnosis", node.name));
     let identity: Identity = tokio::time::timeout(limit, request).await.context("timed out")??;
-    let offset = Some(hosts::offset(identity.time, sent, api::clock::now()));
+    let offset = Some(hosts::offset(identity.time, sent, apimachinery::clock::now()));
     let Identity { certificate_expires, settings, impaired_peers, .. } = identity;
     Ok((Host { offset, certificate_expires, settings, ..host(node) }, impaired_peers))
 }

@@ -132,7 +132,7 @@ impl Survey {
         let hosts = Vec::from_iter(masters.iter().chain(self.agents.iter().flat_map(|agents| &agents.hosts)).cloned());
         let authority = hosts::expiry_of_pem(access.authority.as_bytes());
         let own = current.identity.as_ref().and_then(|pair| hosts::expiry_of_pem(pair.cert.as_bytes()));
-        self.checks.extend(hosts::certificates(&hosts, authority, own, api::clock::now()));
+        self.checks.extend(hosts::certificates(&hosts, authority, own, apimachinery::clock::now()));
         self.checks.extend(hosts::clocks(&hosts));
         self.checks.push(hosts::versions(&hosts));
         (self.masters, self.memory) = (masters, memory);

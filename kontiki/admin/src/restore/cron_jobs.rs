@@ -3,7 +3,7 @@
 //! The restore suspends them and their unfinished Jobs, and marks what it has suspended. Taking over resumes only those.
 
 use anyhow::{Context as _, Result};
-use api::view::{
+use apimachinery::view::{
     Place, View as _,
     batch::v1::{CronJob, Job, JobMut},
     metadata,
@@ -69,7 +69,7 @@ pub(crate) async fn resume_all(cluster: &Cluster) -> Result<usize> {
 
 #[cfg(test)]
 mod tests {
-    use api::stored::FORMAT_JSON;
+    use apimachinery::stored::FORMAT_JSON;
     use serde_json::Value;
 
     use super::*;

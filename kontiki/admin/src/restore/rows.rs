@@ -1,9 +1,11 @@
 //! Changes a saved object before a restored cluster starts with it.
 
-use api::json::{VALUE_DEPTH, to_exact_value};
-use api::schema::Type;
-use api::stored::{self, FORMAT_JSON};
-use api::view::Place;
+use apimachinery::{
+    codec::json::{VALUE_DEPTH, to_exact_value},
+    schema::Type,
+    stored::{self, FORMAT_JSON},
+    view::Place,
+};
 use store::mvccpb::KeyValue;
 
 /// The new value of a row whose key has this prefix.

@@ -1,10 +1,12 @@
 //! What a restore of the cluster means for its volumes.
 
-use api::json::to_value;
-use api::stored::FORMAT_JSON;
-use api::view::{
-    View as _,
-    core::v1::{Node, NodeMut},
+use apimachinery::{
+    codec::json::to_value,
+    stored::FORMAT_JSON,
+    view::{
+        View as _,
+        core::v1::{Node, NodeMut},
+    },
 };
 use client::storage::RESTORED;
 use kontiki_api::repository::{STATE, State};
@@ -66,7 +68,7 @@ pub(super) async fn describe(view: &View, mut storage: Option<&Storage>) -> Opti
 
 #[cfg(test)]
 mod tests {
-    use api::json::VALUE_DEPTH;
+    use apimachinery::codec::json::VALUE_DEPTH;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use api::view::{
+use apimachinery::view::{
     Unstructured, View as _,
     core::v1::{Namespace, ServiceAccount},
     meta::v1::{ObjectMeta, OwnerReference},

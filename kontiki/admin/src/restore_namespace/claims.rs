@@ -1,8 +1,10 @@
 //! Decides where each claim gets its data.
 
 use anyhow::{Context as _, anyhow, ensure};
-use api::facts::class::storage_class_of;
-use api::view::{Any, View as _, metadata, storage::v1::StorageClass};
+use apimachinery::{
+    facts::class::storage_class_of,
+    view::{Any, View as _, metadata, storage::v1::StorageClass},
+};
 use client::storage::size_text;
 use jiff::Timestamp;
 use kontiki_api::{
@@ -60,7 +62,7 @@ pub(super) enum Obstacle {
 }
 
 pub(super) fn when(time: Timestamp) -> String {
-    let seconds = u64::try_from(api::clock::now().duration_since(time).as_secs()).unwrap_or(0);
+    let seconds = u64::try_from(apimachinery::clock::now().duration_since(time).as_secs()).unwrap_or(0);
     format!("{time:.0} ({} ago)", age(seconds))
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use api::view::{
+use apimachinery::view::{
     List, Place, Unstructured, View as _,
     batch::v1::{CronJob, Job, JobMut},
     core::v1::{Pod, Secret, Service},
@@ -75,7 +75,7 @@ pub(super) struct Object {
     pub(super) json: Value,
 }
 
-api::view! {
+apimachinery::view! {
     struct HelmChart, HelmChartMut {
         "spec" spec: HelmChartSpec<'a>,
     }

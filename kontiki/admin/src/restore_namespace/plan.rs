@@ -5,7 +5,7 @@ use std::{
     hash::{DefaultHasher, Hash as _, Hasher as _},
 };
 
-use api::view::{
+use apimachinery::view::{
     Any, List, Unstructured, View as _,
     apps::v1::Deployment,
     batch::v1::{CronJob, Job},

@@ -3,8 +3,10 @@
 use std::{collections::BTreeSet, fs::File, io};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use api::json::{VALUE_DEPTH, to_exact_value, to_value};
-use api::view::metadata;
+use apimachinery::{
+    codec::json::{VALUE_DEPTH, to_exact_value, to_value},
+    view::metadata,
+};
 use apiserver::{DATA_KEYS, Reencryption};
 use jiff::Timestamp;
 use kontiki_backup::{
@@ -248,7 +250,7 @@ impl Saved {
             let key = String::from_utf8_lossy(&row.key);
             let decode = || {
                 let opened = keys.open(&key, &row.value)?;
-                let text = api::stored::text(&opened)?;
+                let text = apimachinery::stored::text(&opened)?;
                 // The objects of others are only searched, and must not be able to prevent the restore.
                 anyhow::Ok(if is_restored { to_exact_value(&text, VALUE_DEPTH)? } else { to_value(&text)? })
             };

@@ -1,6 +1,6 @@
 //! Plans for small namespaces.
 
-use api::view::View as _;
+use apimachinery::view::View as _;
 use kontiki_api::{
     build,
     condition::Time,

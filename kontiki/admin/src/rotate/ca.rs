@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, bail};
-use api::view::{
+use apimachinery::view::{
     View as _,
     core::v1::{ConfigMap, Pod},
     metadata,
@@ -50,7 +50,7 @@ pub(super) async fn rotate(admin: &mut Admin, args: RetireArgs, say: &mut dyn Fn
         match rotation.stage {
             Stage::Trust => {
                 until_published(admin, &rotation).await?;
-                (rotation.stage, rotation.published_at) = (Stage::Reissue, api::clock::now().as_second());
+                (rotation.stage, rotation.published_at) = (Stage::Reissue, apimachinery::clock::now().as_second());
                 store(admin, rotation).await?;
             }
             Stage::Reissue if !args.retire => {

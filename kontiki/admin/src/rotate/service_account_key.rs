@@ -1,7 +1,7 @@
 //! Replaces the key that signs service account tokens: all masters accept the new key, then sign with it, then drop the old one.
 
 use anyhow::{Context as _, Result};
-use api::view::{
+use apimachinery::view::{
     View as _,
     core::v1::{Pod, Secret},
     metadata,
@@ -43,7 +43,7 @@ pub(super) async fn rotate(admin: &mut Admin, args: RetireArgs, say: &mut dyn Fn
                 .await?;
             }
             Some(TokenRotation { signs_since: None }) => {
-                let signs_since = Some(api::clock::now().as_second());
+                let signs_since = Some(apimachinery::clock::now().as_second());
                 advance(admin, Vec::new(), |keys| {
                     keys.change_token_keys(|all| all.rotate_right(1));
                     keys.rotation.service_account = Some(TokenRotation { signs_since });
@@ -54,7 +54,7 @@ pub(super) async fn rotate(admin: &mut Admin, args: RetireArgs, say: &mut dyn Fn
         }
     };
     let api = Api::connect(admin).await?;
-    let (secrets, now) = (old_secrets(admin, &api).await?, api::clock::now().as_second());
+    let (secrets, now) = (old_secrets(admin, &api).await?, apimachinery::clock::now().as_second());
     let mut dependents: Vec<String> = secrets
         .iter()
         .map(|secret| format!("Secret {} holds an old token: create it again", full_name(secret)))

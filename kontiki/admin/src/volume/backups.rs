@@ -4,7 +4,7 @@
 //! both need to read the claim's PersistentVolume.
 
 use anyhow::{Context as _, Result, bail};
-use api::view::{Any, metadata};
+use apimachinery::view::{Any, metadata};
 use jiff::Timestamp;
 use kontiki_api::activity::Activity;
 use kontiki_api::repository::{Backup, Repository, STATE, State};
@@ -24,7 +24,7 @@ pub(super) fn state_of<'a>(volume: impl Into<Any<'a>>) -> State {
 }
 
 pub(super) fn age_of(time: Timestamp) -> String {
-    age(api::clock::now().duration_since(time).as_secs().try_into().unwrap_or(0))
+    age(apimachinery::clock::now().duration_since(time).as_secs().try_into().unwrap_or(0))
 }
 
 fn saved(object: &VolumeBackup) -> Option<Backup> {
@@ -39,7 +39,8 @@ pub(super) async fn make(cluster: &Cluster, name: &Repository, verify: bool) -> 
         .await?
         .with_context(|| format!("there is no claim {name}: see `kubectl get pvc`"))?;
     let prefix = format!("{:.220}", name.claim);
-    let own = format!("{}-{}", prefix.trim_end_matches(['.', '-']), api::clock::now().strftime("%Y%m%d-%H%M%S-%3f"));
+    let own =
+        format!("{}-{}", prefix.trim_end_matches(['.', '-']), apimachinery::clock::now().strftime("%Y%m%d-%H%M%S-%3f"));
     let request = json!(VolumeBackup::new(&own, build!(VolumeBackupSpec { claim_name: name.claim.clone(), verify })));
     let all = VolumeBackup::url_path(&(), Some(&name.namespace));
     match cluster.create(&all, &request).await {
@@ -80,7 +81,7 @@ async fn make_by_annotation(cluster: &Cluster, name: &Repository) -> Result<Back
     let ask = async |request: Option<&str>| {
         cluster.patch(&claim_path(name), &json!({"metadata": {"annotations": {REQUEST: request}}})).await
     };
-    let request = api::clock::now().to_string();
+    let request = apimachinery::clock::now().to_string();
     cluster.local_claim(name).await?;
     ask(Some(&request)).await?;
     loop {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use api::view::{
+use apimachinery::view::{
     View as _,
     core::v1::{self, Pod},
     metadata,

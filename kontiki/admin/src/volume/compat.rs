@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use api::view::{
+use apimachinery::view::{
     View as _,
     core::v1::{Event, Pod},
     metadata,
@@ -144,7 +144,15 @@ impl<'a> Replacement<'a> {
         let node = choose_node(&cluster.nodes().await?, node_of(Volume::of(&volume)), to, moves)?;
         let other =
             Repository { namespace: name.namespace.clone(), claim: format!("restore-{}", metadata(&claim).uid()) };
-        Ok(Self { cluster, name, claim, volume, node, other, hold: moves.then(|| api::clock::now().to_string()) })
+        Ok(Self {
+            cluster,
+            name,
+            claim,
+            volume,
+            node,
+            other,
+            hold: moves.then(|| apimachinery::clock::now().to_string()),
+        })
     }
 
     fn volume(&self) -> Volume<'_> {

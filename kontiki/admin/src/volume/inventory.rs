@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use api::{quantity::Quantity, view::View as _};
+use apimachinery::{quantity::Quantity, view::View as _};
 use client::storage::size_text;
 use jiff::Timestamp;
 use kontiki_access::output::{List, cell};

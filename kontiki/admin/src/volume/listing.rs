@@ -3,7 +3,7 @@
 //! Only administrators may do that. Others, and all users of masters of 0.2.0, get what the cluster has recorded of one claim.
 
 use anyhow::{Context as _, Result};
-use api::view::metadata;
+use apimachinery::view::metadata;
 use clap::Args;
 use kontiki_access::{
     connection::TargetArgs,

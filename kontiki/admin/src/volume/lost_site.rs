@@ -3,7 +3,7 @@
 use std::{path::Path, time::Duration};
 
 use anyhow::{Context as _, Result};
-use api::view::{View as _, metadata};
+use apimachinery::view::{View as _, metadata};
 use kontiki_host::{files, shutdown};
 use tokio::time::sleep;
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use api::view::{View as _, metadata};
+use apimachinery::view::{View as _, metadata};
 use client::claim_users::{User, WORKLOADS};
 use http::Method;
 use kontiki_api::build;
@@ -39,7 +39,8 @@ fn collection() -> String {
 
 fn request(namespace: &str, mode: Mode, claims: Vec<RestoredClaim>, to: Option<&str>) -> VolumeRestore {
     let prefix = format!("{namespace}-{:.150}", claims.first().map_or("", |claim| &claim.name));
-    let name = format!("{}-{}", prefix.trim_end_matches(['.', '-']), api::clock::now().strftime("%Y%m%d-%H%M%S-%3f"));
+    let name =
+        format!("{}-{}", prefix.trim_end_matches(['.', '-']), apimachinery::clock::now().strftime("%Y%m%d-%H%M%S-%3f"));
     VolumeRestore::new(
         &name,
         build!(VolumeRestoreSpec { namespace: namespace.to_owned(), mode, claims, node: to.map(str::to_owned) }),
@@ -201,7 +202,7 @@ fn together(users: &[Value], first: &str, counts: impl Fn(&str) -> bool) -> Vec<
 /// The volume's size. It fails if less is wished.
 fn size_to_keep(volume: Volume<'_>, wishes: Wishes<'_>) -> Result<i64> {
     let present = capacity_of(volume).as_quantity().context("the volume has no capacity")?.value();
-    let asked = wishes.size.and_then(|size| size.parse::<api::quantity::Quantity>().ok());
+    let asked = wishes.size.and_then(|size| size.parse::<apimachinery::quantity::Quantity>().ok());
     if asked.is_some_and(|asked| asked.value() < present) {
         bail!("a volume cannot shrink: give --size at least {}, with its unit", client::storage::size_text(present));
     }

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use api::view::{View as _, metadata};
+use apimachinery::view::{View as _, metadata};
 use jiff::Timestamp;
 use kontiki_access::output::List;
 use kontiki_api::local_storage::{DeletedVolume, TRASH};

@@ -1,6 +1,6 @@
 //! Parsers of flag values: node labels and taints.
 
-use api::names;
+use apimachinery::names;
 use k8s_openapi::api::core::v1::Taint;
 
 const EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];

@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use api::view::{
+use apimachinery::view::{
     UnstructuredList, View as _,
     apps::v1::StatefulSet,
     core::v1::{Pod, Service},

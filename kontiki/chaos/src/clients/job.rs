@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use api::view::{UnstructuredList, View as _, batch::v1::Job, core::v1::PodSpec};
+use apimachinery::view::{UnstructuredList, View as _, batch::v1::Job, core::v1::PodSpec};
 use http::Request;
 use kontiki_access::cluster::Cluster;
 use serde_json::{Value, json};

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use api::view::View as _;
+use apimachinery::view::View as _;
 use kontiki_access::{cluster::Cluster, output::counted};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;

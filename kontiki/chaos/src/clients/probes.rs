@@ -19,7 +19,7 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use kontiki_access::{admin::MasterDir, cluster::Cluster};
 use kontiki_host::runtime::block_on;
 use nix::sched::{CloneFlags, unshare};
-use node_agent::network::cidr::Cidr;
+use node_agent_network::network::cidr::Cidr;
 use rustix::mount::{MountPropagationFlags, mount_bind, mount_change};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use api::view::{View as _, apps::v1::Deployment};
+use apimachinery::view::{View as _, apps::v1::Deployment};
 use http::Method;
 use serde_json::{Value, json};
 use tokio::time::sleep;

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use api::view::{View as _, apps::v1::Deployment, core::v1};
+use apimachinery::view::{View as _, apps::v1::Deployment, core::v1};
 use http::Method;
 use kontiki_access::cluster::Cluster;
 use serde_json::{Value, json};

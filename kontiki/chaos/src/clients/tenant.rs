@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use api::view::{UnstructuredList, View as _, apps::v1::Deployment, authentication::v1::TokenRequest};
+use apimachinery::view::{UnstructuredList, View as _, apps::v1::Deployment, authentication::v1::TokenRequest};
 use futures_util::FutureExt as _;
 use http::Method;
 use parking_lot::Mutex;

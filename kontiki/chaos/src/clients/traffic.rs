@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use api::view::{
+use apimachinery::view::{
     UnstructuredList, View as _,
     apps::v1::Deployment,
     core::v1::{ContainerStatus, Pod, Service},

@@ -125,7 +125,7 @@ pub(crate) fn make(cluster: &Cluster, host: &str, short: Short, limit: u32) -> R
     let group = group(&mount, cluster, host);
     fs::create_dir_all(&group).with_context(|| format!("cannot create the cgroup {}", group.display()))?;
     if version == Version::V2 {
-        node_agent::cgroup::delegate(&mount, group.strip_prefix(&mount)?, &[short.controller(version)])?;
+        node_agent_runtime::cgroup::delegate(&mount, group.strip_prefix(&mount)?, &[short.controller(version)])?;
     }
     let disk = if short == Short::Disk { disk_of(&data(cluster, host))? } else { String::new() };
     for (file, value, everywhere) in short.settings(version, &disk, limit) {

@@ -5,8 +5,8 @@
 
 use std::{collections::BTreeMap, fs, time::Duration};
 
-use ::api::view;
 use anyhow::{Context as _, Result, ensure};
+use apimachinery::view;
 use client::Kubeconfig;
 use http::Method;
 use jiff::{SignedDuration, Timestamp};

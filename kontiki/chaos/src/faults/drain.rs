@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
-use api::view::{View as _, core::v1::Node};
+use apimachinery::view::{View as _, core::v1::Node};
 use http::{Method, Request};
 use kontiki_access::cluster::Cluster;
 use serde_json::json;

@@ -3,7 +3,7 @@
 use std::{fs, net::IpAddr};
 
 use anyhow::{Context as _, Result};
-use api::view::{View as _, core::v1};
+use apimachinery::view::{View as _, core::v1};
 use kontiki_access::cluster::Cluster;
 use kontiki_host::process::Process;
 use kontiki_local_cluster::down::in_pod;

@@ -3,7 +3,7 @@
 use std::{num::NonZeroUsize, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
-use api::selector::LabelSelector;
+use apimachinery::selector::LabelSelector;
 use clap::Args;
 use kontiki_access::cluster::{Cluster, Host};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};

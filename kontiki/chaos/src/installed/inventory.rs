@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use api::view::{UnstructuredList, View as _, core::v1::Node};
+use apimachinery::view::{UnstructuredList, View as _, core::v1::Node};
 use futures_util::future::join_all;
 use kontiki_access::{
     api_access::ApiAccess,

@@ -176,7 +176,9 @@ mod tests {
     /// Judges a check with these fields on 50 requests in 10 s, of which some fail. Each step begins at one of the seconds.
     fn outcome(fields: &str, steps: &[u64], fails: impl Fn(usize) -> bool) -> String {
         let mut evidence = evidence();
-        evidence.asked = vec![api::yaml::file::read(&format!("{{name: web, http: 'http://web', {fields}}}")).unwrap()];
+        evidence.asked = vec![
+            apimachinery::codec::yaml::file::read(&format!("{{name: web, http: 'http://web', {fields}}}")).unwrap(),
+        ];
         let fault = evidence.injected.remove(0);
         for second in steps {
             evidence.injected.push(fault.clone());

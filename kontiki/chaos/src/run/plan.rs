@@ -164,7 +164,7 @@ fn check(
 ) -> anyhow::Result<()> {
     let Scenario { steps, checks, promises, .. } = scenario;
     ensure!(scenario.length.max(scenario.limits.outage) <= DURATION_MAX, "for, limits: give at most 720h");
-    ensure!(api::names::dns1123_label(scenario.namespace()).is_empty(), "namespace: give the name of one");
+    ensure!(apimachinery::names::dns1123_label(scenario.namespace()).is_empty(), "namespace: give the name of one");
     for (index, step @ Step { fault, .. }) in steps.iter().enumerate() {
         step.check(cluster).with_context(|| format!("steps[{index}]"))?;
         ensure!(index > 0 || !step.beside, "steps[0]: beside: no step is before it, so leave this out");

@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use api::yaml::file::decode;
+use apimachinery::codec::yaml::file::decode;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
 

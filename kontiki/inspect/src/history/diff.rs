@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use api::view::{Unstructured, View as _};
+use apimachinery::view::{Unstructured, View as _};
 use serde::Serialize;
 use serde_json::Value;
 use similar::{Algorithm, DiffTag};
@@ -25,7 +25,7 @@ pub(super) fn yaml(mut object: Value) -> String {
     }
     Unstructured::edit(&mut object).metadata().managed_fields().unset();
     Unstructured::edit(&mut object).metadata().resource_version().unset();
-    String::from_utf8_lossy(&api::yaml::from_json(object.to_string().into_bytes())).into_owned()
+    String::from_utf8_lossy(&apimachinery::codec::yaml::from_json(object.to_string().into_bytes())).into_owned()
 }
 
 pub(super) fn lines(old: &str, new: &str, deadline: Instant) -> Vec<Line> {

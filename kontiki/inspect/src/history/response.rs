@@ -1,8 +1,8 @@
 //! A master's response to `?history`.
 
-use api::view::{Any, List, Unstructured};
+use apimachinery::view::{Any, List, Unstructured};
 
-api::view! {
+apimachinery::view! {
     pub(super) struct Response, ResponseMut {
         "kind" kind: &'a str,
         "compactedRevision" compacted_revision: i64,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use api::view::{Place, View as _, core::v1::Secret};
+use apimachinery::view::{Place, View as _, core::v1::Secret};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::Value;
 

@@ -1,6 +1,6 @@
 //! Who wrote a version, and when: from what `metadata.managedFields` says before and after.
 
-use api::view::{Any, List, Unstructured, View as _, meta::v1::ManagedFieldsEntry as Entry};
+use apimachinery::view::{Any, List, Unstructured, View as _, meta::v1::ManagedFieldsEntry as Entry};
 use serde_json::Value;
 
 use super::response::Version;

@@ -47,7 +47,7 @@ pub(super) async fn connect(api: &Api, address: SocketAddr) -> anyhow::Result<Se
     socket.set_nodelay(true)?;
     let name = rustls::pki_types::ServerName::try_from(SERVER_NAME)?;
     let stream = TlsConnector::from(tls).connect(name, socket).await?;
-    Ok(client::http1::handshake(stream).await?.0)
+    Ok(client_base::http1::handshake(stream).await?.0)
 }
 
 /// A GET for such a connection.

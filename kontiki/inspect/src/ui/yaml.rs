@@ -1,6 +1,6 @@
 //! `POST /ui/yaml`: converts what the user typed to JSON with the API's own reader, so that the page needs no parser.
 
-use api::yaml::{
+use apimachinery::codec::yaml::{
     self,
     file::{self, Document, FileError},
 };

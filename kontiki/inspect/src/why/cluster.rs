@@ -1,12 +1,12 @@
 //! Nodes, namespaces that do not go, and what can be said of any kind: finalizers and conditions.
 
-use api::view::{View as _, meta::v1::Condition};
+use apimachinery::view::{View as _, meta::v1::Condition};
 use k8s_openapi::{
     api::core::v1::{Namespace, Node},
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
     kube_aggregator::pkg::apis::apiregistration::v1::APIService,
 };
-use node_agent::network::monitor::MissedPeers;
+use node_agent_network::network::monitor::MissedPeers;
 use serde_json::Value;
 
 use super::{

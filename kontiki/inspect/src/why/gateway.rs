@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use ::ingress::translate::gateway::Route;
-use api::view::{View as _, meta::v1::Condition};
+use apimachinery::view::{View as _, meta::v1::Condition};
 use k8s_openapi::api::{apps::v1::Deployment, core::v1::Service};
 use serde_json::json;
 

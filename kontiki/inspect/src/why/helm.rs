@@ -1,6 +1,6 @@
 //! Why a HelmChart is not installed, or does not go: Helm's message, or what holds up its Job.
 
-use api::view::{List, View as _, meta::v1::Condition};
+use apimachinery::view::{List, View as _, meta::v1::Condition};
 use k8s_openapi::api::batch::v1::Job;
 
 use super::{
@@ -18,7 +18,7 @@ const FINALIZER: &str = "kontiki.io/helm-uninstall";
 /// A controller reports well within this time.
 const CONTROLLER_SECONDS: i64 = 30;
 
-api::view! {
+apimachinery::view! {
     struct ChartStatus, ChartStatusMut {
         "jobName" job_name: &'a str,
         "conditions" conditions: List<'a, Condition<'a>>,

@@ -7,7 +7,7 @@ use ::ingress::translation::{
     Cluster, Reference, does_not_exist,
     ingress::{Claims, Ingress as Routes, translate},
 };
-use api::facts::class::{SHARED_ADDRESS, is_default_ingress_class, shares_address_unmarked};
+use apimachinery::facts::class::{SHARED_ADDRESS, is_default_ingress_class, shares_address_unmarked};
 use bytes::Bytes;
 use jiff::Timestamp;
 use k8s_openapi::api::{

@@ -1,6 +1,6 @@
 //! The kinds that `why` understands, and how a response becomes one of them.
 
-use api::view::{List, meta::v1::Condition};
+use apimachinery::view::{List, meta::v1::Condition};
 use client::decode;
 use k8s_openapi::{
     Metadata, Resource as _,
@@ -45,7 +45,7 @@ pub(super) struct Generic {
     pub(super) data: Value,
 }
 
-api::view! {
+apimachinery::view! {
     /// The status of a [`Generic`] object, with the parts that it has in Gateway API.
     pub(super) struct GenericStatus, GenericStatusMut {
         "conditions" conditions: List<'a, Condition<'a>>,

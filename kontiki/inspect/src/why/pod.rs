@@ -1,6 +1,6 @@
 //! Why a pod does not start, keeps restarting, is not ready, or does not go.
 
-use api::quantity::Quantity;
+use apimachinery::quantity::Quantity;
 use k8s_openapi::{
     api::core::v1::{Container, ContainerStatus, Event, Node, Pod, PodStatus, Probe},
     apimachinery::pkg::util::intstr::IntOrString,
@@ -229,7 +229,7 @@ fn not_started(world: &World, pod: &Pod) -> Finding {
     if let Some((container, progress)) = pull {
         let is_late = world.age(&pod.condition("PodScheduled").since) >= TIMEOUT_SECONDS;
         let cause = if is_late { Cause::SlowStart } else { Cause::InProgress };
-        let ago = api::time::human_duration(world.event_age(progress).max(0));
+        let ago = apimachinery::time::human_duration(world.event_age(progress).max(0));
         let finding = Finding::new(&it, cause, format!("is pulling the image of container {container}"))
             .detail(format!("{ago} ago: {}", progress.message.or_empty()));
         return if is_late { finding.fix("wait, or import the image with `kontiki image import`") } else { finding };
@@ -242,8 +242,10 @@ fn not_started(world: &World, pod: &Pod) -> Finding {
     };
     match age {
         ..TIMEOUT_SECONDS => Finding::new(&it, Cause::InProgress, doing),
-        age => Finding::new(&it, Cause::SlowStart, format!("{doing}, for {} now", api::time::human_duration(age)))
-            .fix(format!("see its logs, and the events in `kubectl describe {}`", it.arguments())),
+        age => {
+            Finding::new(&it, Cause::SlowStart, format!("{doing}, for {} now", apimachinery::time::human_duration(age)))
+                .fix(format!("see its logs, and the events in `kubectl describe {}`", it.arguments()))
+        }
     }
 }
 

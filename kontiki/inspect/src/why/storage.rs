@@ -1,6 +1,6 @@
 //! Why a claim is not bound, or does not go.
 
-use api::view::{View as _, core::v1::PersistentVolumeSpec};
+use apimachinery::view::{View as _, core::v1::PersistentVolumeSpec};
 use client::storage::{NODE_LOST, SELECTED_NODE, claim_name, class_of_claim};
 use k8s_openapi::api::{
     core::v1::{Event, Node, PersistentVolumeClaim as Claim, Pod},

@@ -185,7 +185,7 @@ impl World {
     /// The events of an object that a field selector admits, newest first.
     pub(super) fn events(&self, object: &ObjectMeta, selector: &'static str) -> Vec<&Event> {
         // A mirror pod's events are about its static pod.
-        let static_uid = client::storage::annotation(object, api::facts::pod::MIRROR);
+        let static_uid = client::storage::annotation(object, apimachinery::facts::pod::MIRROR);
         let mirrored = static_uid.map(|uid| ObjectMeta { uid: Some(uid.to_owned()), ..object.clone() });
         let mut events = self.about::<Event>(mirrored.as_ref().unwrap_or(object), selector).unwrap_or_default();
         events.reverse();

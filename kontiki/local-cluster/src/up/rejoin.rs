@@ -56,7 +56,7 @@ async fn refused_agents(cluster: &Cluster, admin: &Admin) -> Result<Vec<(String,
     for host in cluster.workers() {
         let Ok(pair) = Pair::load(&cluster.host_dir(&host.name).join("agent/pki"), "client") else { continue };
         let signed = Signed::read(&pair.cert, &admin.keys().cluster_bundle());
-        let is_valid = signed.is_ok_and(|signed| api::clock::now() < signed.validity.until);
+        let is_valid = signed.is_ok_and(|signed| apimachinery::clock::now() < signed.validity.until);
         if !is_valid || admin.is_revoked(&kontiki_pki::certificate(&pair.cert)?).await? {
             found.push((host.name.clone(), "agent"));
         }

@@ -94,7 +94,7 @@ fn spawn(cluster: &Cluster, host: &Host, role: &str, creates: bool, program: &Pa
     let child = process::spawn_in_netns(&netns, host.name.clone(), command, &log)?;
     if role == "server" && (settings.machines || settings.memory.is_some()) {
         // An installed master gets this from its systemd unit. The agent protects itself.
-        node_agent::runtime::protect_from_oom_killer(child.id());
+        node_agent_runtime::runtime::protect_from_oom_killer(child.id());
     }
     if let Some(process) = i32::try_from(child.id()).ok().and_then(Process::find) {
         process.save(&cluster.process_file(&host.name, role))?;

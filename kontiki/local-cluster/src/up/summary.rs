@@ -17,7 +17,8 @@ pub(super) fn keep_logs(cluster: &Cluster) -> Result<Option<std::path::PathBuf>>
     if logs.is_empty() {
         return Ok(None);
     }
-    let dir = cluster.dir.with_added_extension(format!("logs-{}", api::clock::now().strftime("%Y%m%d-%H%M%S")));
+    let dir =
+        cluster.dir.with_added_extension(format!("logs-{}", apimachinery::clock::now().strftime("%Y%m%d-%H%M%S")));
     let created = std::os::unix::fs::DirBuilderExt::mode(&mut std::fs::DirBuilder::new(), 0o700).create(&dir);
     created.with_context(|| format!("cannot create {}", dir.display()))?;
     let id = |name: &str| std::env::var(name).ok()?.parse::<u32>().ok();

@@ -70,7 +70,7 @@ impl Local {
     pub(super) fn newest(&self) -> Result<Option<Entry>> {
         files::private_folder(&self.dir())?;
         let mut entries = directory::list(&self.dir())?;
-        newest_first(&mut entries, api::clock::now());
+        newest_first(&mut entries, apimachinery::clock::now());
         Ok(entries.into_iter().find(|entry| entry.name.cluster_id == self.master.settings.cluster_id))
     }
 
@@ -104,7 +104,7 @@ impl Local {
             directory::write(&dir, &name.to_string(), |out| archive::write(&head, &snapshot, &recipients, out))?;
         let share = space(&dir)?.1 / DISK_SHARE;
         let retention = self.args.retention();
-        for expired in retention.expired(own_backups(&dir, &self.master.settings)?, api::clock::now(), share) {
+        for expired in retention.expired(own_backups(&dir, &self.master.settings)?, apimachinery::clock::now(), share) {
             if expired.name != name {
                 directory::delete(&dir, &expired.name.to_string())?;
                 tracing::info!(file = %expired.name, ?retention, bytes_max = share, "deleted an expired backup");
@@ -132,7 +132,7 @@ impl Local {
         }
         let keys = Keys::load(&self.master_dir.join("pki")).context("cannot read this master's keys")?;
         let manifest = Manifest {
-            created: api::clock::now(),
+            created: apimachinery::clock::now(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             master: self.master.name.clone(),
             settings: self.master.settings.clone(),
@@ -161,7 +161,7 @@ fn space(dir: &Path) -> Result<(u64, u64)> {
 /// Deletes the oldest backups until `needed` bytes are free, if that is enough. The newest stays, and so does the newest of those in
 /// the future, because this clock may be behind.
 fn make_room(dir: &Path, mut entries: Vec<Entry>, needed: u64, mut free: u64) -> Result<()> {
-    let now = api::clock::now();
+    let now = apimachinery::clock::now();
     newest_first(&mut entries, now);
     let groups = entries.chunk_by(|one, next| (one.name.time > now) == (next.name.time > now));
     let mut entries: Vec<&Entry> = groups.rev().flat_map(|group| &group[1..]).collect();
@@ -215,7 +215,7 @@ mod tests {
         make_room(dir.path(), 20, 5).unwrap();
         assert_eq!(left(), 3 + 4);
 
-        let future = api::clock::now() + Duration::from_hours(2);
+        let future = apimachinery::clock::now() + Duration::from_hours(2);
         fs::write(dir.path().join(Name::new(future, 1, "m1").to_string()), [0; 10]).unwrap();
         make_room(dir.path(), 15, 5).unwrap();
         assert_eq!(left(), 4 + future.as_second());

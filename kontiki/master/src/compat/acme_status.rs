@@ -1,6 +1,6 @@
 //! Reads the annotation `kontiki.io/acme-status`, which is all that a cluster has until its upgrade is committed.
 
-use api::stored::StoredObject;
+use apimachinery::stored::StoredObject;
 use ingress::acme::{ANNOTATION, FAILED, REFUSED, STATUS};
 use ingress::translate::Metadata;
 use serde::Deserialize;

@@ -2,7 +2,7 @@
 
 use std::{fmt, sync::Arc};
 
-use api::clock;
+use apimachinery::clock;
 use kontiki_pki::{Signed, Validity, keys::Keys};
 use prometheus_client::{
     collector::Collector,

@@ -144,7 +144,7 @@ pub async fn start_store(dir: PathBuf, authorities: &Authorities) -> Result<Stor
         client_listen: listen,
         peer_url: format!("https://{listen}"),
         client_url: format!("https://{listen}"),
-        tls: store::Tls { ca_pem, cert_pem: cert, key_pem: key, clock: api::clock::system_time },
+        tls: store::Tls { ca_pem, cert_pem: cert, key_pem: key, clock: apimachinery::clock::system_time },
         introduced: BTreeMap::new(),
         timing: store::Timing::default(),
         limits: store::Limits::default(),
@@ -171,7 +171,7 @@ fn api_server(args: &KubeApiserverArgs, store: &Store, keys: &Keys, client_ca: S
         unreachable_toleration_seconds: 300,
         retention: apiserver::Config::RETENTION,
         runtime_config: RuntimeConfig::parse(&args.runtime_config)?,
-        env: api::env::Env::real(),
+        env: apimachinery::env::Env::real(),
     };
     let admission = AdmissionOptions::enabling(&args.enable_admission_plugins)?;
     let admission = admission.standalone(&args.disable_admission_plugins)?;

@@ -5,7 +5,7 @@
 use std::fmt;
 
 use anyhow::Result;
-use api::stored::StoredObject;
+use apimachinery::stored::StoredObject;
 use apiserver::ApiServer;
 use kontiki_api::{acme_certificate::AcmeCertificate, condition};
 use prometheus_client::{collector::Collector, encoding::DescriptorEncoder};

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use anyhow::Result;
-use api::stored::StoredObject;
+use apimachinery::stored::StoredObject;
 use apiserver::ApiServer;
 use kontiki_api::backup_rehearsal::BackupRehearsal;
 use prometheus_client::{collector::Collector, encoding::DescriptorEncoder};

@@ -5,7 +5,7 @@
 use std::{collections::BTreeMap, fmt};
 
 use anyhow::Result;
-use api::{
+use apimachinery::{
     stored::StoredObject,
     view::{View as _, core::v1::PersistentVolume},
 };

@@ -1,7 +1,7 @@
 //! Decides which repositories a node may get from other nodes: those that its pods name.
 
 use anyhow::{Context as _, Result, ensure};
-use api::{
+use apimachinery::{
     facts::pod::MIRROR,
     view::{View as _, core::v1::Pod},
 };

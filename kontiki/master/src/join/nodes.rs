@@ -320,7 +320,7 @@ mod tests {
         let authority = Authority::generate("test").unwrap();
         for leaf in node_certificates("w1", None) {
             let validity = authority.issue(&leaf).unwrap().validity(authority.cert()).unwrap();
-            assert_eq!((validity.from, validity.is_due(api::clock::now())), (EARLIEST, false));
+            assert_eq!((validity.from, validity.is_due(apimachinery::clock::now())), (EARLIEST, false));
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use api::view::{self, UnstructuredList, View as _, meta::v1::ObjectMeta};
+use apimachinery::view::{self, UnstructuredList, View as _, meta::v1::ObjectMeta};
 use client::manifests::PRUNE_ANNOTATION;
 
 use super::{

@@ -2,11 +2,13 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use api::view::{
-    self, View as _,
-    meta::v1::{APIGroup, APIResourceList, Status},
+use apimachinery::{
+    percent,
+    view::{
+        self, View as _,
+        meta::v1::{APIGroup, APIResourceList, Status},
+    },
 };
-use client::percent_encode;
 use http::{Method, Request, StatusCode, header};
 use serde_json::{Value, json};
 
@@ -83,14 +85,14 @@ impl Endpoint {
     fn collection(&self, namespace: &str) -> String {
         let Self { prefix, plural, .. } = self;
         if self.is_namespaced && !namespace.is_empty() {
-            format!("{prefix}/namespaces/{}/{plural}", percent_encode(namespace))
+            format!("{prefix}/namespaces/{}/{plural}", percent::encode(namespace))
         } else {
             format!("{prefix}/{plural}")
         }
     }
 
     fn object(&self, key: &Key) -> String {
-        format!("{}/{}", self.collection(&key.namespace), percent_encode(&key.name))
+        format!("{}/{}", self.collection(&key.namespace), percent::encode(&key.name))
     }
 }
 
@@ -203,7 +205,7 @@ impl Requests {
         if group.is_empty() {
             return self.endpoint(group, "v1", kind).await;
         }
-        let described = self.discover(&format!("/apis/{}", percent_encode(group))).await?;
+        let described = self.discover(&format!("/apis/{}", percent::encode(group))).await?;
         let versions: Vec<String> =
             APIGroup::of(described).versions().iter().map(|it| it.version().to_owned()).collect();
         for version in versions {
@@ -218,7 +220,7 @@ impl Requests {
         let prefix = prefix(group, version);
         let resources = APIResourceList::of(self.discover(&prefix).await?).resources();
         let found = resources.iter().find(|it| it.kind() == kind && !it.name().is_empty() && !it.name().contains('/'));
-        Ok(found.map(|it| Endpoint { prefix, plural: percent_encode(it.name()), is_namespaced: it.namespaced() }))
+        Ok(found.map(|it| Endpoint { prefix, plural: percent::encode(it.name()), is_namespaced: it.namespaced() }))
     }
 
     /// A discovery document, which is null if the path is not served.
@@ -247,7 +249,7 @@ impl Requests {
         let too_late = |_| Failure::new(format!("no response within {} s", TIMEOUT.as_secs()));
         let (code, bytes) = tokio::time::timeout(TIMEOUT, exchange).await.map_err(too_late)?.map_err(Failure::new)?;
 
-        match api::json::to_value(&bytes) {
+        match apimachinery::codec::json::to_value(&bytes) {
             Ok(body) => Ok(Response { code, body }),
             Err(error) if code.is_success() => Err(Failure::new(error)),
             // Some errors are plain text.
@@ -258,7 +260,7 @@ impl Requests {
 
 fn prefix(group: &str, version: &str) -> String {
     match group {
-        "" => format!("/api/{}", percent_encode(version)),
-        group => format!("/apis/{}/{}", percent_encode(group), percent_encode(version)),
+        "" => format!("/api/{}", percent::encode(version)),
+        group => format!("/apis/{}/{}", percent::encode(group), percent::encode(version)),
     }
 }

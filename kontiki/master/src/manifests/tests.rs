@@ -2,7 +2,7 @@
 
 use std::{fs, io, net::IpAddr, sync::Arc, time::Duration};
 
-use api::env::Env;
+use apimachinery::env::Env;
 use apiserver::{Connection, MASTERS, NodeDialer, UserInfo};
 use client::manifests::Directory;
 use http::{Method, Request, header};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use api::view::certificates::v1::CertificateSigningRequest as Csr;
+use apimachinery::view::certificates::v1::CertificateSigningRequest as Csr;
 use jiff::{SignedDuration, Timestamp};
 use kontiki_api::{node_identity::NODE_PREFIX, revocation};
 use kontiki_pki::{
@@ -105,7 +105,7 @@ pub(super) async fn issue(
 }
 
 fn validity(authority: &Authority, lifetime: Duration) -> anyhow::Result<Validity> {
-    let (now, lifetime) = (api::clock::now(), SignedDuration::try_from(lifetime)?);
+    let (now, lifetime) = (apimachinery::clock::now(), SignedDuration::try_from(lifetime)?);
     let end = Signed::read(authority.cert(), authority.cert())?.validity.until;
     ensure!(now < end, "the cluster's CA has expired");
     let from = now.checked_sub(BACKDATE)?;
@@ -116,7 +116,7 @@ fn validity(authority: &Authority, lifetime: Duration) -> anyhow::Result<Validit
 /// The second after a revocation, once it has begun.
 fn after(revoked_at: i64) -> anyhow::Result<Timestamp> {
     let time = Timestamp::from_second(revoked_at.saturating_add(1))?;
-    ensure!(time <= api::clock::now(), "the user was revoked just now");
+    ensure!(time <= apimachinery::clock::now(), "the user was revoked just now");
     Ok(time)
 }
 
@@ -147,7 +147,7 @@ fn check_names(service: &JoinService, view: &View, request: &Requested) -> Resul
     let own = request.common_name.strip_prefix(NODE_PREFIX);
     for given in &request.dns_names {
         let name = serving_names::canonical(given);
-        if !api::names::search_domain(name.strip_prefix("*.").unwrap_or(&name)).is_empty() {
+        if !apimachinery::names::search_domain(name.strip_prefix("*.").unwrap_or(&name)).is_empty() {
             return Err(format!("the subjectAltName {given:.256} is not a DNS name").into());
         }
         if reserved.is_covered_by(&name) {

@@ -2,11 +2,15 @@
 
 use anyhow::{Result, ensure};
 use api::{
-    apps::v1::{daemon_set, deployment, stateful_set},
-    batch::v1::cron_job,
-    core::v1::replication_controller,
-    facts::class::shares_address_unmarked,
+    groups::{
+        apps::v1::{daemon_set, deployment, stateful_set},
+        batch::v1::cron_job,
+        core::v1::replication_controller,
+    },
     kind::Kind,
+};
+use apimachinery::{
+    facts::class::shares_address_unmarked,
     stored,
     view::{View as _, networking::v1::IngressClass},
 };
@@ -55,7 +59,7 @@ fn internal_service(row: &KeyValue) -> Option<String> {
 }
 
 fn unmarked_class(row: &KeyValue) -> Option<String> {
-    let json = api::json::to_value(&stored::text(&row.value).ok()?).ok()?;
+    let json = apimachinery::codec::json::to_value(&stored::text(&row.value).ok()?).ok()?;
     let class = IngressClass::of(&json);
     let name = class.metadata().name();
     shares_address_unmarked(name, class.spec().controller(), |key| class.metadata().annotations().get(key))

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::env::Env;
+use apimachinery::env::Env;
 use apiserver::{ApiServer, Connection, MASTERS, NodeDialer, UserInfo};
 use async_trait::async_trait;
 use clap::{Args, Command, FromArgMatches};

@@ -172,7 +172,7 @@ mod tests {
         let authority = Authority::generate("ca").unwrap();
         for groups in [vec![], vec!["dev".to_owned()], vec!["a".to_owned(), "é".repeat(100), "c".repeat(256)]] {
             let pair = authority.issue_user("alice", &groups, Duration::from_secs(3600)).unwrap();
-            let left = pair.validity(authority.cert()).unwrap().until.duration_since(api::clock::now());
+            let left = pair.validity(authority.cert()).unwrap().until.duration_since(apimachinery::clock::now());
             assert!((3000..=3600).contains(&left.as_secs()), "{left}");
             let (_, pem) = parse_x509_pem(pair.cert.as_bytes()).unwrap();
             let certificate = pem.parse_x509().unwrap();

@@ -86,7 +86,7 @@ async fn attempt<T: DeserializeOwned>(
 ) -> Result<Answer<T>> {
     let attempt = async {
         let (host, stream) = connect(url, token).await?;
-        let (mut sender, driver) = client::http1::handshake(stream).await?;
+        let (mut sender, driver) = client_base::http1::handshake(stream).await?;
         let _driver = AbortOnDropHandle::new(driver);
         let body = Full::new(Bytes::from(serde_json::to_vec(request)?));
         let request = Request::post(path).header("host", host).header("content-type", "application/json").body(body)?;

@@ -74,7 +74,7 @@ impl Token {
 
     /// A new token that expires in `hours`, and the write that stores its record.
     pub fn create(keys: &Keys, role: Role, hours: u32, uses: u32) -> Result<(Self, RequestOp)> {
-        let expires = api::clock::since_epoch().as_secs() + u64::from(hours) * 3600;
+        let expires = apimachinery::clock::since_epoch().as_secs() + u64::from(hours) * 3600;
         let (token, record) = Self::generate(&keys.for_masters().cluster.cert, role, expires, uses)?;
         let put = records::put(&format!("{TOKENS}{}", token.id), serde_json::to_vec(&record)?);
         Ok((token, put))
@@ -93,7 +93,7 @@ impl Token {
         let row = view.get(key.as_bytes()).context(unknown)?;
         let mut record: Record = serde_json::from_slice(&row.value).context("the token's record is damaged")?;
         let uses_left = if uses == 0 { 1 } else { record.uses_left };
-        self.check(&Record { uses_left, ..record.clone() }, role, api::clock::since_epoch().as_secs())?;
+        self.check(&Record { uses_left, ..record.clone() }, role, apimachinery::clock::since_epoch().as_secs())?;
         record.uses_left -= uses;
         Ok(records::txn(
             vec![records::unchanged(&key, Some(&row))],

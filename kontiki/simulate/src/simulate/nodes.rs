@@ -3,8 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, bail};
-use api::{
-    json::to_value,
+use apimachinery::{
+    codec::json::to_value,
     view::{View as _, core::v1::Node, meta::v1::ObjectMeta, metadata},
 };
 use client::{
@@ -154,7 +154,7 @@ impl Nodes {
     fn status(&self) -> Value {
         let NodesArgs { cpu, memory, max_pods, .. } = &self.args;
         let room = json!({"cpu": cpu, "memory": memory, "ephemeral-storage": "1Ti", "pods": max_pods.to_string()});
-        let now = Time(api::clock::now());
+        let now = Time(apimachinery::clock::now());
         let conditions = CONDITIONS.map(|kind| {
             json!({
                 "type": kind, "status": if kind == "Ready" { "True" } else { "False" },
@@ -177,7 +177,7 @@ impl Nodes {
             "metadata": {"name": name, "ownerReferences": [{"apiVersion": "v1", "kind": "Node", "name": name, "uid": uid}]},
             "spec": {
                 "holderIdentity": name, "leaseDurationSeconds": self.lease_interval.as_secs() * 4,
-                "renewTime": MicroTime(api::clock::now()),
+                "renewTime": MicroTime(apimachinery::clock::now()),
             },
         });
         match self.api.insist(Method::POST, LEASES, &lease).await {
@@ -213,7 +213,8 @@ impl Nodes {
         let path = format!("{NODES}/{}/status", name(number));
         sleep(STATUS_INTERVAL * u32::from(number) / u32::from(self.args.count)).await;
         loop {
-            let conditions = CONDITIONS.map(|kind| json!({"type": kind, "lastHeartbeatTime": Time(api::clock::now())}));
+            let conditions =
+                CONDITIONS.map(|kind| json!({"type": kind, "lastHeartbeatTime": Time(apimachinery::clock::now())}));
             let patch = json!({"status": {"conditions": conditions}});
             if let Err(failure) = api.insist(Method::PATCH, &path, &patch).await {
                 self.api.note(failure);
@@ -258,7 +259,7 @@ impl Nodes {
 
     /// An agent's renewal also has annotations. Here they are empty: a simulated node enforces no fence, and observes no other node.
     fn renewal(&self) -> Value {
-        let spec = json!({"renewTime": MicroTime(api::clock::now())});
+        let spec = json!({"renewTime": MicroTime(apimachinery::clock::now())});
         if self.agents.is_none() {
             return json!({"spec": spec});
         }

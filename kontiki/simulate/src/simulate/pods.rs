@@ -8,15 +8,15 @@ use std::{
     sync::Arc,
 };
 
-use api::stored::StoredObject;
-use api::view::{
-    View as _,
-    core::v1::{Container, Pod, PodCondition, PodStatus},
+use apimachinery::{
+    back_off::BackOff,
+    stored::StoredObject,
+    view::{
+        View as _,
+        core::v1::{Container, Pod, PodCondition, PodStatus},
+    },
 };
-use client::{
-    HttpSource, Key, Resource, Selection, Source as _, SourceEvent, WorkQueue, simulated::pod_address,
-    work_queue::BackOff,
-};
+use client::{HttpSource, Key, Resource, Selection, Source as _, SourceEvent, WorkQueue, simulated::pod_address};
 use futures_util::{FutureExt as _, StreamExt as _};
 use http::Method;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -171,7 +171,7 @@ struct Reporter {
 impl Reporter {
     /// A pod and its node's number, if it is on one of these nodes.
     fn read(&self, object: &StoredObject) -> Option<(u16, Value)> {
-        let pod = api::json::to_value(&object.json_without_managed_fields()).ok()?;
+        let pod = apimachinery::codec::json::to_value(&object.json_without_managed_fields()).ok()?;
         Some((nodes::number(Pod::of(&pod).spec().node_name()).filter(|number| *number <= self.count)?, pod))
     }
 
@@ -183,7 +183,7 @@ impl Reporter {
             self.addresses.assign(node, pod)
         };
         let key = Key::new(pod.metadata().namespace(), pod.metadata().name());
-        let write = if is_gone { None } else { next_write(pod, address, &Time(api::clock::now())) };
+        let write = if is_gone { None } else { next_write(pod, address, &Time(apimachinery::clock::now())) };
         match write {
             Some(write) => {
                 self.pending.writes.lock().insert(key.clone(), write);

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt};
 
 use anyhow::Result;
-use api::view::{View as _, core::v1::Pod, meta::v1::ObjectMeta};
+use apimachinery::view::{View as _, core::v1::Pod, meta::v1::ObjectMeta};
 use client::simulated::LABEL;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::Method;

@@ -3,7 +3,7 @@
 use std::{net::IpAddr, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result};
-use api::view::{Unstructured, UnstructuredList, View as _};
+use apimachinery::view::{Unstructured, UnstructuredList, View as _};
 use http::{Method, Request, header};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use parking_lot::Mutex;
@@ -110,12 +110,13 @@ impl Api {
         let (mut kept, mut query) = (Vec::new(), String::new());
         loop {
             let text = self.insist(Method::GET, &format!("{path}?limit=500{query}"), &Value::Null).await?;
-            let page = api::json::to_value(text.as_bytes()).with_context(|| format!("{path} is not a list"))?;
+            let page = apimachinery::codec::json::to_value(text.as_bytes())
+                .with_context(|| format!("{path} is not a list"))?;
             let page = UnstructuredList::of(&page);
             kept.extend(page.items().iter().filter_map(&pick));
             query = match page.metadata().present().with_context(|| format!("{path} is not a list"))?.continue_() {
                 "" => return Ok(kept),
-                token => format!("&continue={}", client::percent_encode(token)),
+                token => format!("&continue={}", apimachinery::percent::encode(token)),
             };
         }
     }

@@ -40,7 +40,7 @@ pub(crate) async fn watch<R: Message + Default + 'static>(socket: &Path, method:
 
 /// Holds an idle connection until the plugin closes it.
 pub(crate) async fn closed(stream: UnixStream) {
-    if let Ok((_sender, connection)) = client::http2::open::<tonic::body::Body>(stream).await {
+    if let Ok((_sender, connection)) = client_base::http2::open::<tonic::body::Body>(stream).await {
         connection.await.ok();
     }
 }

@@ -1,7 +1,9 @@
 //! The HTTP request of a probe or a hook, as the kubelet makes it.
 
-use client::http1::{self, HeaderCase};
-use client::http2;
+use client_base::{
+    http1::{self, HeaderCase},
+    http2,
+};
 use http::header::{ACCEPT, CONNECTION, HOST, LOCATION, USER_AGENT};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use http_body_util::{BodyExt as _, Empty};

@@ -1,18 +1,22 @@
 //! Validation shared by both kinds of policy binding.
 
+use apimachinery::{
+    names,
+    object::Object,
+    selector::{self, LabelSelector},
+    validation::{Errors, Path},
+    value::Struct,
+    view::{
+        View as _,
+        admissionregistration::v1::{ParamRef, ValidatingAdmissionPolicyBinding},
+    },
+};
 use jiff::Timestamp;
 
 use super::{match_resources, policy};
-use crate::core::v1::pod_spec::check_choice;
-use crate::names;
-use crate::object::Object;
-use crate::selector::{self, LabelSelector};
+use crate::groups::core::v1::pod_spec::check_choice;
 use crate::strategy::Kind;
 use crate::table::{Row, age_column, column, name_column};
-use crate::validation::{Errors, Path};
-use crate::value::Struct;
-use crate::view::View as _;
-use crate::view::admissionregistration::v1::{ParamRef, ValidatingAdmissionPolicyBinding};
 
 /// What bindings have in common.
 pub(super) const BASE: Kind = Kind {

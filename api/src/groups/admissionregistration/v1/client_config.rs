@@ -1,9 +1,13 @@
 //! A webhook's client config: a URL or a Service.
 
-use crate::names;
-use crate::validation::{Errors, Path};
-use crate::view::View as _;
-use crate::view::admissionregistration::v1::{ServiceReference, WebhookClientConfig};
+use apimachinery::{
+    names,
+    validation::{Errors, Path},
+    view::{
+        View as _,
+        admissionregistration::v1::{ServiceReference, WebhookClientConfig},
+    },
+};
 
 const FORM: &str = "; desired format: https://host[/path]";
 

@@ -1,11 +1,15 @@
 //! Validation of match rules: operations, groups, versions, resources and selectors.
 
-use crate::admissionregistration::expressions::{Compiler, Usage};
-use crate::names;
-use crate::selector;
-use crate::validation::{Errors, Path};
-use crate::view::admissionregistration::v1::{MatchCondition, MatchResources, MatchResourcesMut, RuleWithOperations};
-use crate::view::{List, View as _};
+use apimachinery::{
+    names, selector,
+    validation::{Errors, Path},
+    view::{
+        List, View as _,
+        admissionregistration::v1::{MatchCondition, MatchResources, MatchResourcesMut, RuleWithOperations},
+    },
+};
+
+use crate::groups::admissionregistration::expressions::{Compiler, Usage};
 
 const OPERATIONS: [&str; 5] = ["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
 const SCOPES: [&str; 3] = ["*", "Cluster", "Namespaced"];

@@ -1,17 +1,23 @@
 //! `MutatingAdmissionPolicy`: CEL expressions that mutate objects.
 
+use apimachinery::{
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    view::{
+        View as _,
+        admissionregistration::v1::{MutatingAdmissionPolicy, Mutation},
+    },
+};
 use jiff::Timestamp;
 
 use super::{match_resources, policy};
-use crate::admissionregistration::expressions::{Compiler, Usage};
-use crate::core::v1::pod_spec::check_choice;
-use crate::object::Object;
-use crate::schema::types;
+use crate::groups::{
+    admissionregistration::expressions::{Compiler, Usage},
+    core::v1::pod_spec::check_choice,
+};
 use crate::strategy::Kind;
 use crate::table::{Row, age_column, column, integer, name_column};
-use crate::validation::{Errors, Path};
-use crate::view::View as _;
-use crate::view::admissionregistration::v1::{MutatingAdmissionPolicy, Mutation};
 
 /// The kind.
 pub static KIND: Kind = Kind {

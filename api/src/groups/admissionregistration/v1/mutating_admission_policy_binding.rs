@@ -1,12 +1,14 @@
 //! `MutatingAdmissionPolicyBinding`: activates a mutating policy.
 
+use apimachinery::{
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    view::{View as _, admissionregistration::v1::MutatingAdmissionPolicyBinding},
+};
+
 use super::{binding, match_resources};
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::Kind;
-use crate::validation::{Errors, Path};
-use crate::view::View as _;
-use crate::view::admissionregistration::v1::MutatingAdmissionPolicyBinding;
 
 /// The kind.
 pub static KIND: Kind = Kind {

@@ -1,11 +1,13 @@
 //! `MutatingWebhookConfiguration`: webhooks that may mutate or reject requests.
 
+use apimachinery::{
+    schema::types,
+    value::Struct,
+    view::{View as _, admissionregistration::v1::MutatingWebhookConfiguration},
+};
+
 use super::webhook;
-use crate::schema::types;
 use crate::strategy::Kind;
-use crate::value::Struct;
-use crate::view::View as _;
-use crate::view::admissionregistration::v1::MutatingWebhookConfiguration;
 
 /// The kind.
 pub static KIND: Kind = Kind {

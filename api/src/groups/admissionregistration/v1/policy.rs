@@ -1,15 +1,20 @@
 //! Validation shared by both kinds of admission policy.
 
+use apimachinery::{
+    names,
+    object::Object,
+    schema::split_api_version,
+    validation::{Errors, Path},
+    value::Struct,
+    view::{
+        View as _,
+        admissionregistration::v1::{ParamKind, ValidatingAdmissionPolicy},
+    },
+};
+
 use super::match_resources;
-use crate::admissionregistration::expressions::{Compiler, Usage};
-use crate::names;
-use crate::object::Object;
-use crate::schema::split_api_version;
+use crate::groups::admissionregistration::expressions::{Compiler, Usage};
 use crate::strategy::{Generation, Kind, Scope};
-use crate::validation::{Errors, Path};
-use crate::value::Struct;
-use crate::view::View as _;
-use crate::view::admissionregistration::v1::{ParamKind, ValidatingAdmissionPolicy};
 
 /// What policies and their bindings have in common.
 pub(super) const BASE: Kind = Kind {

@@ -1,19 +1,23 @@
 //! `ValidatingAdmissionPolicy`: CEL expressions that objects must satisfy.
 
+use apimachinery::{
+    names,
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    view::{
+        View as _,
+        admissionregistration::v1::{AuditAnnotation, ValidatingAdmissionPolicy, Validation},
+    },
+};
 use jiff::Timestamp;
 
 use super::policy;
-use crate::admissionregistration::expressions::{Compiler, Usage};
+use crate::groups::admissionregistration::expressions::{Compiler, Usage};
 use crate::groups::conditions;
 use crate::meta::check_ratcheted;
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Kind, Subresource};
 use crate::table::{Row, age_column, column, integer, name_column};
-use crate::validation::{Errors, Path};
-use crate::view::View as _;
-use crate::view::admissionregistration::v1::{AuditAnnotation, ValidatingAdmissionPolicy, Validation};
 
 const ANNOTATIONS_MAX: usize = 20;
 const ANNOTATION_EXPRESSION_MAX: usize = 5 * 1024;

@@ -1,12 +1,14 @@
 //! `ValidatingAdmissionPolicyBinding`: activates a validating policy, and sets its validation actions.
 
+use apimachinery::{
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    view::{View as _, admissionregistration::v1::ValidatingAdmissionPolicyBinding},
+};
+
 use super::binding;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::Kind;
-use crate::validation::{Errors, Path};
-use crate::view::View as _;
-use crate::view::admissionregistration::v1::ValidatingAdmissionPolicyBinding;
 
 const ACTIONS: [&str; 3] = ["Audit", "Deny", "Warn"];
 

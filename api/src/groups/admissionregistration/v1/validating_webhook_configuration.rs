@@ -1,7 +1,8 @@
 //! `ValidatingWebhookConfiguration`: webhooks that may reject requests.
 
+use apimachinery::schema::types;
+
 use super::webhook;
-use crate::schema::types;
 use crate::strategy::Kind;
 
 /// The kind.

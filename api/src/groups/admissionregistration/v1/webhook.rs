@@ -1,17 +1,21 @@
 //! Validation shared by both kinds of webhook.
 
+use apimachinery::{
+    names,
+    object::Object,
+    validation::{Errors, Path},
+    value::Struct,
+    view::{
+        List, View as _,
+        admissionregistration::v1::{MatchResources, MutatingWebhook, MutatingWebhookConfiguration},
+    },
+};
 use jiff::Timestamp;
 
 use super::{client_config, match_resources};
-use crate::admissionregistration::expressions::Compiler;
-use crate::names;
-use crate::object::Object;
+use crate::groups::admissionregistration::expressions::Compiler;
 use crate::strategy::{Generation, Kind, Scope};
 use crate::table::{Row, age_column, integer, name_column};
-use crate::validation::{Errors, Path};
-use crate::value::Struct;
-use crate::view::admissionregistration::v1::{MatchResources, MutatingWebhook, MutatingWebhookConfiguration};
-use crate::view::{List, View as _};
 
 const SIDE_EFFECTS: [&str; 2] = ["None", "NoneOnDryRun"];
 /// Versions of AdmissionReview that are spoken.

@@ -1,6 +1,6 @@
 //! `MutatingAdmissionPolicyBinding` v1beta1: a view of `admissionregistration.k8s.io/v1`.
 
-use crate::admissionregistration::v1::mutating_admission_policy_binding as present;
+use crate::groups::admissionregistration::v1::mutating_admission_policy_binding as present;
 use crate::strategy::Kind;
 
 /// The kind.

@@ -1,18 +1,22 @@
 //! `CustomResourceDefinition` (CRD). [`crate::custom`] turns one into served kinds.
 
+use apimachinery::{
+    object::Object,
+    schema::types,
+    structural::{is_known_format, visit},
+    validation::quoted,
+    value::Struct,
+    view::{
+        View as _,
+        apiextensions::v1::{CustomResourceDefinition, JSONSchemaProps},
+    },
+};
 use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::meta::check_ratcheted;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Generation, Kind, Scope, Subresource};
-use crate::structural::{is_known_format, visit};
 use crate::table::{Column, Row, column, name_column, wide};
-use crate::validation::quoted;
-use crate::value::Struct;
-use crate::view::View as _;
-use crate::view::apiextensions::v1::{CustomResourceDefinition, JSONSchemaProps};
 use crate::warnings::Warnings;
 
 mod check;

@@ -1,16 +1,20 @@
 //! `APIService`: registers a group and version. Without a Service, this API server serves it.
 
+use apimachinery::{
+    names,
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    value::Struct,
+    view::{
+        View as _,
+        apiregistration::v1::{APIService, APIServiceSpec},
+    },
+};
 use jiff::Timestamp;
 
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Kind, Scope, Subresource};
 use crate::table::{Row, age_column, column, name_column};
-use crate::validation::{Errors, Path};
-use crate::value::Struct;
-use crate::view::View as _;
-use crate::view::apiregistration::v1::{APIService, APIServiceSpec};
 
 const GROUP_PRIORITY_MAX: i64 = 20000;
 const VERSION_PRIORITY_MAX: i64 = 1000;
@@ -126,7 +130,7 @@ fn check_server(spec: APIServiceSpec<'_>, path: &Path<'_>, errors: &mut Errors) 
     let bundle = spec.ca_bundle();
     let Some(reference) = spec.service().present() else {
         if !bundle.is_empty() {
-            let size = crate::core::v1::config_map::decoded_len(bundle);
+            let size = crate::groups::core::v1::config_map::decoded_len(bundle);
             let detail = "local APIServices may not have a caBundle";
             errors.invalid(&path.field("caBundle"), format!("{size} bytes"), detail);
         }

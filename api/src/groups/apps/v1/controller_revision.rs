@@ -1,18 +1,18 @@
 //! `ControllerRevision`: a saved template of a StatefulSet or DaemonSet, for rollbacks.
 
+use apimachinery::{
+    object::Object,
+    schema::{split_api_version, types},
+    validation::{Errors, Path},
+    view::{View as _, apps::v1::ControllerRevision, meta::v1::OwnerReference},
+};
 use jiff::Timestamp;
 
-use crate::core::v1::pod_spec::check_not_negative;
+use crate::groups::core::v1::pod_spec::check_not_negative;
 use crate::meta::check_immutable;
-use crate::object::Object;
-use crate::schema::{split_api_version, types};
 use crate::status::Grouped;
 use crate::strategy::Kind;
 use crate::table::{Row, age_column, column, name_column};
-use crate::validation::{Errors, Path};
-use crate::view::View as _;
-use crate::view::apps::v1::ControllerRevision;
-use crate::view::meta::v1::OwnerReference;
 
 /// The kind.
 pub static KIND: Kind = Kind {

@@ -1,19 +1,23 @@
 //! `DaemonSet`: one pod on every eligible node.
 
+use apimachinery::{
+    object::Object,
+    schema::types,
+    selector::{self, LabelSelector},
+    validation::{Errors, Path, Value},
+    value::Struct,
+    view::{
+        View as _,
+        apps::v1::{DaemonSet, DaemonSetSpec, RollingUpdateDaemonSet},
+    },
+};
 use jiff::Timestamp;
 
 use super::workload;
-use crate::core::v1::{pod_spec::check_not_negative, pod_template};
+use crate::groups::core::v1::{pod_spec::check_not_negative, pod_template};
 use crate::meta::shown_in_full;
-use crate::object::Object;
-use crate::schema::types;
-use crate::selector::{self, LabelSelector};
 use crate::strategy::{Generation, Kind, Subresource};
 use crate::table::{Row, age_column, column, integer, name_column, wide};
-use crate::validation::{Errors, Path, Value};
-use crate::value::Struct;
-use crate::view::View as _;
-use crate::view::apps::v1::{DaemonSet, DaemonSetSpec, RollingUpdateDaemonSet};
 
 /// Where the number of templates there have been is kept; it was a field before `apps/v1`.
 pub(crate) const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";

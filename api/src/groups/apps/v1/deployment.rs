@@ -1,19 +1,23 @@
 //! `Deployment`: identical pods with rolling updates.
 
+use apimachinery::{
+    names,
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    value::Struct,
+    view::{
+        Any, View as _,
+        apps::v1::{Deployment, DeploymentStrategy, RollingUpdateDeployment},
+    },
+};
 use jiff::Timestamp;
 
 use super::workload;
-use crate::core::v1::{pod_spec::check_not_negative, pod_template};
+use crate::groups::core::v1::{pod_spec::check_not_negative, pod_template};
 use crate::meta::{check_ratcheted, shown_in_full};
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Subresource};
 use crate::table::{Cell, Row, age_column, column, name_column, wide};
-use crate::validation::{Errors, Path};
-use crate::value::Struct;
-use crate::view::apps::v1::{Deployment, DeploymentStrategy, RollingUpdateDeployment};
-use crate::view::{Any, View as _};
 
 /// The kind.
 pub static KIND: Kind = Kind {

@@ -1,18 +1,19 @@
 //! `ReplicaSet`: a number of identical pods.
 
+use apimachinery::{
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    value::Struct,
+    view::{View as _, apps::v1::ReplicaSet},
+};
 use jiff::Timestamp;
 
 use super::workload;
-use crate::core::v1::{pod_spec::check_not_negative, pod_template};
+use crate::groups::core::v1::{pod_spec::check_not_negative, pod_template};
 use crate::meta::check_ratcheted;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Subresource};
 use crate::table::{Row, age_column, integer, name_column, wide};
-use crate::validation::{Errors, Path};
-use crate::value::Struct;
-use crate::view::View as _;
-use crate::view::apps::v1::ReplicaSet;
 
 /// The kind.
 pub static KIND: Kind = Kind {

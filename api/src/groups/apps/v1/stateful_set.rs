@@ -2,21 +2,25 @@
 
 use std::collections::HashSet;
 
+use apimachinery::{
+    names,
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    value::{Node, Struct},
+    view::{
+        View as _,
+        apps::v1::{StatefulSet, StatefulSetSpec},
+        core::v1::PodTemplateSpec,
+    },
+};
 use jiff::Timestamp;
 
 use super::workload;
-use crate::core::v1::{persistent_volume_claim, pod_spec::check_not_negative, pod_template};
+use crate::groups::core::v1::{persistent_volume_claim, pod_spec::check_not_negative, pod_template};
 use crate::meta::shown_in_full;
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Subresource};
 use crate::table::{Cell, Row, age_column, column, name_column, wide};
-use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
-use crate::view::View as _;
-use crate::view::apps::v1::{StatefulSet, StatefulSetSpec};
-use crate::view::core::v1::PodTemplateSpec;
 use crate::warnings::Warnings;
 
 /// The fields of a specification that may change.

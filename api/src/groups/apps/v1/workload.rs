@@ -1,16 +1,18 @@
 //! Code shared by the workload kinds: selector, template, replica counts and columns.
 
-use crate::core::v1::{pod_spec::check_not_negative, pod_template};
+use apimachinery::{
+    names,
+    object::Object,
+    selector::{self, LabelSelector},
+    validation::{Errors, Path, Value},
+    value::{Node, Struct},
+    view::{Any, View as _, apps::v1::Deployment},
+};
+
+use crate::groups::core::v1::{pod_spec::check_not_negative, pod_template};
 use crate::meta::shown;
-use crate::names;
-use crate::object::Object;
-use crate::selector::{self, LabelSelector};
 use crate::strategy::ScaleFields;
 use crate::table::{Cell, or_none};
-use crate::validation::{Errors, Path, Value};
-use crate::value::{Node, Struct};
-use crate::view::apps::v1::Deployment;
-use crate::view::{Any, View as _};
 
 /// Scaling by `spec.replicas`.
 pub(crate) const SCALE: ScaleFields =

@@ -1,10 +1,12 @@
 //! `StatefulSet` v1beta1: a view of `apps/v1`, with other defaults.
 
-use crate::apps::v1::{select_by_template, stateful_set as present};
+use apimachinery::{
+    value::Struct,
+    view::{View as _, apps::v1::StatefulSet},
+};
+
+use crate::groups::apps::v1::{select_by_template, stateful_set as present};
 use crate::strategy::Kind;
-use crate::value::Struct;
-use crate::view::View as _;
-use crate::view::apps::v1::StatefulSet;
 
 /// The kind.
 pub static KIND: Kind = Kind {

@@ -1,6 +1,6 @@
 //! `DaemonSet` v1beta2: a view of `apps/v1`, with the same defaults.
 
-use crate::apps::v1::daemon_set as present;
+use crate::groups::apps::v1::daemon_set as present;
 use crate::strategy::Kind;
 
 /// The kind.

@@ -1,6 +1,6 @@
 //! `ReplicaSet` v1beta2: a view of `apps/v1`, with the same defaults.
 
-use crate::apps::v1::replica_set as present;
+use crate::groups::apps::v1::replica_set as present;
 use crate::strategy::Kind;
 
 /// The kind.

@@ -1,6 +1,6 @@
 //! `StatefulSet` v1beta2: a view of `apps/v1`, with the same defaults.
 
-use crate::apps::v1::stateful_set as present;
+use crate::groups::apps::v1::stateful_set as present;
 use crate::strategy::Kind;
 
 /// The kind.

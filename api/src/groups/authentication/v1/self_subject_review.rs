@@ -1,6 +1,7 @@
 //! `SelfSubjectReview`: returns the caller's user information.
 
-use crate::schema::types;
+use apimachinery::schema::types;
+
 use crate::strategy::Kind;
 
 /// The kind.

@@ -1,11 +1,13 @@
 //! `TokenRequest`: requests a service account token. It is posted to the subresource `serviceaccounts/<name>/token`,
 //! and is not a resource itself.
 
-use crate::schema::types;
+use apimachinery::{
+    schema::types,
+    validation::{Errors, Path},
+    view::{View as _, authentication::v1::TokenRequest},
+};
+
 use crate::strategy::Kind;
-use crate::validation::{Errors, Path};
-use crate::view::View as _;
-use crate::view::authentication::v1::TokenRequest;
 
 /// A token lives at least this long.
 const SECONDS_MIN: i64 = 600;
@@ -28,7 +30,7 @@ pub static KIND: Kind = Kind {
     ..Kind::QUESTION
 };
 
-fn check(request: &crate::Object, errors: &mut Errors) {
+fn check(request: &apimachinery::Object, errors: &mut Errors) {
     let path = Path::Root.field("spec");
     let path = path.field("expirationSeconds");
     let seconds = TokenRequest::of(request).spec().expiration_seconds().unwrap_or(SECONDS_DEFAULT);

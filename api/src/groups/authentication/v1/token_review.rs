@@ -1,6 +1,7 @@
 //! `TokenReview`: authenticates a token.
 
-use crate::schema::types;
+use apimachinery::schema::types;
+
 use crate::strategy::Kind;
 
 /// The kind.

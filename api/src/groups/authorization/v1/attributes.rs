@@ -1,12 +1,17 @@
 //! Validation shared by all access reviews.
 
+use apimachinery::{
+    names,
+    object::Object,
+    selector,
+    validation::{Errors, Path},
+    view::{
+        self, View as _,
+        authorization::v1::{LabelSelectorAttributes, SubjectAccessReview, SubjectAccessReviewSpec},
+    },
+};
+
 use crate::meta::{shown, shown_in_full};
-use crate::names;
-use crate::object::Object;
-use crate::selector;
-use crate::validation::{Errors, Path};
-use crate::view::authorization::v1::{LabelSelectorAttributes, SubjectAccessReview, SubjectAccessReviewSpec};
-use crate::view::{self, View as _};
 
 /// Either a resource or a URL is asked for.
 pub(super) fn check(review: &Object, errors: &mut Errors) {
@@ -111,7 +116,7 @@ fn check_metadata(review: &Object, detail: &str, errors: &mut Errors) {
 
 #[cfg(test)]
 mod tests {
-    use crate::authorization::v1::{local_subject_access_review as local, subject_access_review as anywhere};
+    use crate::groups::authorization::v1::{local_subject_access_review as local, subject_access_review as anywhere};
     use crate::groups::kinds::testing::check_all;
 
     #[test]

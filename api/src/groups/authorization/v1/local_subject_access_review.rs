@@ -1,6 +1,7 @@
 //! `LocalSubjectAccessReview`: checks whether a user may perform an action in a namespace.
 
-use crate::schema::types;
+use apimachinery::schema::types;
+
 use crate::strategy::Kind;
 
 /// The kind.

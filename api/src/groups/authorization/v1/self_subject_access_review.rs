@@ -1,6 +1,7 @@
 //! `SelfSubjectAccessReview`: checks whether the caller may perform an action.
 
-use crate::schema::types;
+use apimachinery::schema::types;
+
 use crate::strategy::Kind;
 
 /// The kind.

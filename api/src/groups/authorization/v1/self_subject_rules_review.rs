@@ -1,6 +1,7 @@
 //! `SelfSubjectRulesReview`: lists the caller's permissions in a namespace.
 
-use crate::schema::types;
+use apimachinery::schema::types;
+
 use crate::strategy::Kind;
 
 /// The kind.

@@ -1,6 +1,7 @@
 //! `SubjectAccessReview`: checks whether a user may perform an action.
 
-use crate::schema::types;
+use apimachinery::schema::types;
+
 use crate::strategy::Kind;
 
 /// The kind.

@@ -1,13 +1,15 @@
 //! `HorizontalPodAutoscaler` v1, which supports only CPU: a view of v2. Other fields are kept in upstream's
 //! annotations.
 
-use crate::autoscaling::v2::horizontal_pod_autoscaler as present;
-use crate::object::Object;
-use crate::schema::types;
+use apimachinery::{
+    object::Object,
+    schema::types,
+    value::Struct,
+    view::{Unstructured, View as _, autoscaling::v1::HorizontalPodAutoscaler},
+};
+
+use crate::groups::autoscaling::v2::horizontal_pod_autoscaler as present;
 use crate::strategy::{Conversion, Kind};
-use crate::value::Struct;
-use crate::view::autoscaling::v1::HorizontalPodAutoscaler;
-use crate::view::{Unstructured, View as _};
 
 mod conversion;
 mod metrics;

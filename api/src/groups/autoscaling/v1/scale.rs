@@ -1,13 +1,15 @@
 //! `Scale`: the body of the `scale` subresource.
 
+use apimachinery::{
+    object::Object,
+    schema::types,
+    selector::LabelSelector,
+    validation::{Errors, Path},
+    view::{View as _, autoscaling::v1::Scale},
+};
+
 use crate::meta;
-use crate::object::Object;
-use crate::schema::types;
-use crate::selector::LabelSelector;
 use crate::strategy::{Kind, ScaleFields};
-use crate::validation::{Errors, Path};
-use crate::view::View as _;
-use crate::view::autoscaling::v1::Scale;
 
 const API_VERSION: &str = "autoscaling/v1";
 

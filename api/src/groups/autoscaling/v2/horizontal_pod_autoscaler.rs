@@ -1,18 +1,23 @@
 //! `HorizontalPodAutoscaler`: scales a workload by its metrics.
 
+use apimachinery::{
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    value::Struct,
+    view::{
+        View as _,
+        autoscaling::v2::{
+            HPAScalingRulesMut, HorizontalPodAutoscaler, HorizontalPodAutoscalerBehaviorMut,
+            HorizontalPodAutoscalerSpecMut,
+        },
+    },
+};
 use jiff::Timestamp;
 
-use crate::core::v1::pod_spec::check_not_negative;
-use crate::object::Object;
-use crate::schema::types;
+use crate::groups::core::v1::pod_spec::check_not_negative;
 use crate::strategy::{Generation, Kind, Subresource};
 use crate::table::{Cell, Column, Row, age_column, column, name_column};
-use crate::validation::{Errors, Path};
-use crate::value::Struct;
-use crate::view::View as _;
-use crate::view::autoscaling::v2::{
-    HPAScalingRulesMut, HorizontalPodAutoscaler, HorizontalPodAutoscalerBehaviorMut, HorizontalPodAutoscalerSpecMut,
-};
 
 mod check;
 mod targets;

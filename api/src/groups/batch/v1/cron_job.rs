@@ -1,23 +1,27 @@
 //! `CronJob`: runs a Job on a schedule.
 
+use apimachinery::{
+    cron::Schedule,
+    object::Object,
+    schema::types,
+    selector::LabelSelector,
+    time,
+    validation::{Errors, Path, Value},
+    value::Struct,
+    view::{
+        View as _,
+        batch::v1::{CronJob, CronJobSpec},
+    },
+};
 use jiff::Timestamp;
 
 use super::job;
-use crate::core::v1::{
+use crate::groups::core::v1::{
     pod_spec::{check_choice, check_not_negative},
     pod_template,
 };
-use crate::cron::Schedule;
-use crate::object::Object;
-use crate::schema::types;
-use crate::selector::LabelSelector;
 use crate::strategy::{Generation, Kind, Subresource};
 use crate::table::{Cell, Row, age_column, column, integer, name_column, or_none, wide};
-use crate::time;
-use crate::validation::{Errors, Path, Value};
-use crate::value::Struct;
-use crate::view::View as _;
-use crate::view::batch::v1::{CronJob, CronJobSpec};
 
 /// The longest name to which the time of a Job can still be added.
 const NAME_MAX: usize = 52;

@@ -1,18 +1,22 @@
 //! `Job`: pods that run until enough of them have succeeded.
 
+use apimachinery::{
+    object::Object,
+    schema::types,
+    selector::LabelSelector,
+    time,
+    validation::Path,
+    value::Struct,
+    view::{
+        View as _,
+        batch::v1::{Job, JobSpec},
+    },
+};
 use jiff::Timestamp;
 
-use crate::core::v1::pod_template;
-use crate::object::Object;
-use crate::schema::types;
-use crate::selector::LabelSelector;
+use crate::groups::core::v1::pod_template;
 use crate::strategy::{Generation, Kind, SelectableField, Subresource, field_paths};
 use crate::table::{Cell, Row, age_column, column, name_column, or_none, wide};
-use crate::time;
-use crate::validation::Path;
-use crate::value::Struct;
-use crate::view::View as _;
-use crate::view::batch::v1::{Job, JobSpec};
 use crate::warnings::Warnings;
 
 mod check;

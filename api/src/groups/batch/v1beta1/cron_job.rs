@@ -1,6 +1,6 @@
 //! `CronJob` v1beta1: a view of `batch/v1`, with the same defaults.
 
-use crate::batch::v1::cron_job as present;
+use crate::groups::batch::v1::cron_job as present;
 use crate::strategy::Kind;
 
 /// The kind.

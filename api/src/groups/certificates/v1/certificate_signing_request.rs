@@ -3,19 +3,20 @@
 //! The API server records the requester and verifies the request's signature. The subresource `approval` sets
 //! `Approved` and `Denied`, and `status` sets the rest.
 
+use apimachinery::{
+    names,
+    object::Object,
+    schema::types,
+    time,
+    validation::{Errors, Path},
+    view::{View as _, certificates::v1::CertificateSigningRequest},
+};
 use jiff::Timestamp;
 
 use super::{pem, signer_name};
 use crate::groups::immutable;
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Kind, Part, READ_AND_CHANGE, Scope, SelectableField, Subresource, field_paths};
 use crate::table::{Cell, Row, age_column, column, name_column, or_none};
-use crate::time;
-use crate::validation::{Errors, Path};
-use crate::view::View as _;
-use crate::view::certificates::v1::CertificateSigningRequest;
 
 mod conditions;
 

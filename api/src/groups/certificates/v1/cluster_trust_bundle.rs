@@ -2,18 +2,19 @@
 
 use std::collections::HashSet;
 
+use apimachinery::{
+    names,
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    view::{View as _, certificates::v1::ClusterTrustBundle},
+};
 use jiff::Timestamp;
 
 use super::{pem, signer_name};
 use crate::groups::immutable;
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Kind, Scope, SelectableField, field_paths};
 use crate::table::{Row, column, name_column, or_none};
-use crate::validation::{Errors, Path};
-use crate::view::View as _;
-use crate::view::certificates::v1::ClusterTrustBundle;
 
 const SIZE_MAX: usize = 1024 * 1024;
 

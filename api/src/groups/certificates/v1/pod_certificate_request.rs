@@ -2,21 +2,22 @@
 
 use std::ops::RangeInclusive;
 
+use apimachinery::{
+    names,
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    value::Struct,
+    view::{Any, View as _, certificates::v1::PodCertificateRequest},
+};
 use jiff::Timestamp;
 
 use super::{pem, signer_name};
 use crate::groups::conditions;
 use crate::groups::immutable;
 use crate::meta::{check_immutable, check_ratcheted};
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Kind, SelectableField, Subresource, field_paths};
 use crate::table::{Row, age_column, column, name_column};
-use crate::validation::{Errors, Path};
-use crate::value::Struct;
-use crate::view::certificates::v1::PodCertificateRequest;
-use crate::view::{Any, View as _};
 
 const SECONDS_MIN: i64 = 3600;
 const SECONDS_MAX: i64 = 91 * 86400;

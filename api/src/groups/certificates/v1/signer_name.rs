@@ -1,7 +1,9 @@
 //! Names of signers: a domain and a path, `example.com/serving`.
 
-use crate::names;
-use crate::validation::{Errors, Path};
+use apimachinery::{
+    names,
+    validation::{Errors, Path},
+};
 
 /// A subdomain, a slash, and a path of labels no longer than another subdomain.
 const LENGTH_MAX: usize = 571;

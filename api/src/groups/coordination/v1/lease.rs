@@ -1,15 +1,16 @@
 //! `Lease`: a lock or heartbeat that its holder renews.
 
+use apimachinery::{
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    view::{View as _, coordination::v1::Lease},
+};
 use jiff::Timestamp;
 
-use crate::core::v1::pod_spec::check_not_negative;
-use crate::object::Object;
-use crate::schema::types;
+use crate::groups::core::v1::pod_spec::check_not_negative;
 use crate::strategy::Kind;
 use crate::table::{Row, age_column, column, name_column};
-use crate::validation::{Errors, Path};
-use crate::view::View as _;
-use crate::view::coordination::v1::Lease;
 
 /// The kind.
 pub static KIND: Kind = Kind {

@@ -1,16 +1,17 @@
 //! `LeaseCandidate`: a candidate for coordinated leader election.
 
+use apimachinery::{
+    names,
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    view::{View as _, coordination::v1beta1::LeaseCandidate},
+};
 use jiff::Timestamp;
 
 use crate::groups::immutable;
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::Kind;
 use crate::table::{Row, age_column, column, name_column};
-use crate::validation::{Errors, Path};
-use crate::view::View as _;
-use crate::view::coordination::v1beta1::LeaseCandidate;
 
 /// The strategy that looks at what candidates behave like.
 const OLDEST_EMULATION: &str = "OldestEmulationVersion";

@@ -1,11 +1,13 @@
 //! `Binding`: assigns a pod to a node. Posted to `pods/<name>/binding`, and never stored.
 
-use crate::object::Object;
-use crate::schema::types;
+use apimachinery::{
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    view::{View as _, core::v1::Binding},
+};
+
 use crate::strategy::{CREATE_ONLY, Kind};
-use crate::validation::{Errors, Path};
-use crate::view::View as _;
-use crate::view::core::v1::Binding;
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -26,5 +28,5 @@ fn check(binding: &Object, errors: &mut Errors) {
     if !matches!(kind, "" | "Node") {
         errors.not_supported(&target.field("kind"), kind, &["Node", "<empty>"]);
     }
-    errors.check_required(&target.field("name"), binding.target().name(), crate::names::dns1123_subdomain);
+    errors.check_required(&target.field("name"), binding.target().name(), apimachinery::names::dns1123_subdomain);
 }

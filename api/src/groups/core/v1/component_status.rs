@@ -1,14 +1,15 @@
 //! `ComponentStatus`: the deprecated health report of control plane components. It is computed on request and never
 //! stored.
 
+use apimachinery::{
+    object::Object,
+    schema::types,
+    view::{View as _, core::v1::ComponentStatus},
+};
 use jiff::Timestamp;
 
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Kind, Scope};
 use crate::table::{Row, column, name_column};
-use crate::view::View as _;
-use crate::view::core::v1::ComponentStatus;
 
 /// The kind.
 pub static KIND: Kind = Kind {

@@ -1,15 +1,16 @@
 //! `ConfigMap`: configuration data by key.
 
+use apimachinery::{
+    names,
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    view::{View as _, core::v1::ConfigMap},
+};
 use jiff::Timestamp;
 
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::Kind;
 use crate::table::{Row, age_column, column, name_column};
-use crate::validation::{Errors, Path};
-use crate::view::View as _;
-use crate::view::core::v1::ConfigMap;
 
 /// The bytes all keys and values may have together.
 const SIZE_MAX: usize = 1024 * 1024;

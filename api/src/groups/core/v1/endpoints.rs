@@ -1,17 +1,21 @@
 //! `Endpoints`: the legacy predecessor of EndpointSlice.
 
+use apimachinery::{
+    names,
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    value::Struct,
+    view::{
+        View as _,
+        core::v1::{EndpointAddress, EndpointPort, Endpoints},
+    },
+};
 use jiff::Timestamp;
 
-use crate::core::v1::pod_spec::check_choice;
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
+use crate::groups::core::v1::pod_spec::check_choice;
 use crate::strategy::Kind;
 use crate::table::{Row, age_column, column, name_column};
-use crate::validation::{Errors, Path};
-use crate::value::Struct;
-use crate::view::View as _;
-use crate::view::core::v1::{EndpointAddress, EndpointPort, Endpoints};
 
 /// Addresses that are shown before the rest is counted.
 const SHOWN_MAX: usize = 3;
@@ -123,8 +127,9 @@ fn check_port(port: EndpointPort<'_>, is_named: bool, path: &Path<'_>, errors: &
 
 #[cfg(test)]
 mod tests {
+    use apimachinery::codec::json::{self, Options};
+
     use super::*;
-    use crate::json::{self, Options};
     use crate::table::Cell;
 
     #[test]

@@ -1,16 +1,17 @@
 //! `Event`: something that happened to an object. Events disappear an hour after they were last written.
 
+use apimachinery::{
+    names,
+    object::Object,
+    schema::types,
+    time,
+    validation::{Errors, Path},
+    view::{Any, View as _, core::v1::Event},
+};
 use jiff::Timestamp;
 
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Kind, SelectableField, field_paths};
 use crate::table::{Cell, Row, column, wide};
-use crate::time;
-use crate::validation::{Errors, Path};
-use crate::view::core::v1::Event;
-use crate::view::{Any, View as _};
 
 const FIELDS: [SelectableField; 11] = [
     SelectableField::text("involvedObject.apiVersion"),

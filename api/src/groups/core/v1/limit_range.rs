@@ -1,19 +1,23 @@
 //! `LimitRange`: defaults and bounds for the resources of a namespace's pods, containers and claims.
 
+use apimachinery::{
+    names,
+    object::Object,
+    quantity::Quantity,
+    schema::types,
+    validation::{Errors, Path, Value},
+    value::{Map, Struct},
+    view::{
+        Any, Entries, Place, View as _,
+        core::v1::{LimitRange, LimitRangeItem},
+    },
+};
 use jiff::Timestamp;
 
 use super::resource_name::{check_any, is_overcommit_allowed, read};
-use crate::core::v1::pod_spec::check_container_resource_name;
-use crate::names;
-use crate::object::Object;
-use crate::quantity::Quantity;
-use crate::schema::types;
+use crate::groups::core::v1::pod_spec::check_container_resource_name;
 use crate::strategy::Kind;
 use crate::table::{Row, column, name_column};
-use crate::validation::{Errors, Path, Value};
-use crate::value::{Map, Struct};
-use crate::view::core::v1::{LimitRange, LimitRangeItem};
-use crate::view::{Any, Entries, Place, View as _};
 
 const POD: &str = "Pod";
 const CONTAINER: &str = "Container";

@@ -1,17 +1,18 @@
 //! `Namespace`. Its deletion waits for its contents and for `spec.finalizers`.
 
+use apimachinery::{
+    names,
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    value::Struct,
+    view::{View as _, core::v1::Namespace},
+};
 use jiff::Timestamp;
 
 use crate::meta::check_distinct;
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Kind, Part, Scope, SelectableField, Subresource, VERBS_WITHOUT_DELETECOLLECTION, field_paths};
 use crate::table::{Row, age_column, column, name_column};
-use crate::validation::{Errors, Path};
-use crate::value::Struct;
-use crate::view::View as _;
-use crate::view::core::v1::Namespace;
 
 /// The label that carries a namespace's name, so that selectors can name namespaces.
 pub const NAME_LABEL: &str = "kubernetes.io/metadata.name";

@@ -2,20 +2,24 @@
 
 use std::collections::HashSet;
 
+use apimachinery::{
+    names,
+    object::Object,
+    schema::types,
+    validation::{ErrorType, Errors, Path},
+    value::Struct,
+    view::{
+        List, View as _,
+        core::v1::{Node, NodeSpec, NodeSpecMut, Taint},
+    },
+};
 use jiff::Timestamp;
 
 use super::resource_name::check_amount;
-use crate::core::v1::pod_spec::check_choice;
+use crate::groups::core::v1::pod_spec::check_choice;
 use crate::meta::{check_ratcheted, decode_annotation, shown_in_full};
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Kind, PROXY_VERBS, Scope, SelectableField, Subresource, field_paths};
 use crate::table::{Cell, Row, age_column, column, name_column, wide};
-use crate::validation::{ErrorType, Errors, Path};
-use crate::value::Struct;
-use crate::view::core::v1::{Node, NodeSpec, NodeSpecMut, Taint};
-use crate::view::{List, View as _};
 use crate::warnings::Warnings;
 
 const ROLE_PREFIX: &str = "node-role.kubernetes.io/";

@@ -1,22 +1,26 @@
 //! `PersistentVolume`: a piece of storage in the cluster, which one claim can have.
 
+use apimachinery::{
+    names,
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    value::{Node, Struct},
+    view::{
+        Any, View as _,
+        core::v1::{CSIPersistentVolumeSource, PersistentVolume, PersistentVolumeSpec, Volume},
+    },
+};
 use jiff::Timestamp;
 
 use super::persistent_volume_claim::{
     OLD_CLASS, access_modes, check_access_modes, check_basic_amount, check_class, class, unset_or,
 };
 use super::resource_name::{check_positive, entries};
-use crate::core::v1::pod_spec::{check_node_selector, check_volume_source, volume_source_defaults};
+use crate::groups::core::v1::pod_spec::{check_node_selector, check_volume_source, volume_source_defaults};
 use crate::meta::{check_unchanged, shown};
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Kind, NameRule, Scope, Subresource};
 use crate::table::{Cell, Row, age_column, column, name_column, wide};
-use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
-use crate::view::core::v1::{CSIPersistentVolumeSource, PersistentVolume, PersistentVolumeSpec, Volume};
-use crate::view::{Any, View as _};
 use crate::warnings::Warnings;
 
 /// The annotation that preceded `spec.mountOptions`.

@@ -1,23 +1,27 @@
 //! `PersistentVolumeClaim`: a request for storage, and the volume bound to it.
 
-use apimachinery::facts::class::{STORAGE_CLASS_ANNOTATION as CLASS, storage_class_of};
+use apimachinery::{
+    facts::class::{STORAGE_CLASS_ANNOTATION as CLASS, storage_class_of},
+    names,
+    object::Object,
+    quantity::Quantity,
+    schema::types,
+    selector,
+    validation::{Errors, Path, Value},
+    value::{Node, Struct},
+    view::{
+        Any, Entries, List, View as _,
+        core::v1::{
+            PersistentVolumeClaim, PersistentVolumeClaimSpec, PersistentVolumeClaimSpecMut, TypedObjectReference,
+        },
+    },
+};
 use jiff::Timestamp;
 
 use super::resource_name::{check_amount, check_positive, entries, read};
 use crate::meta::check_unchanged;
-use crate::names;
-use crate::object::Object;
-use crate::quantity::Quantity;
-use crate::schema::types;
-use crate::selector;
 use crate::strategy::{Kind, Subresource};
 use crate::table::{Cell, Row, age_column, column, name_column, wide};
-use crate::validation::{Errors, Path, Value};
-use crate::value::{Node, Struct};
-use crate::view::core::v1::{
-    PersistentVolumeClaim, PersistentVolumeClaimSpec, PersistentVolumeClaimSpecMut, TypedObjectReference,
-};
-use crate::view::{Any, Entries, List, View as _};
 use crate::warnings::Warnings;
 
 /// The warning for the annotation that preceded `storageClassName`.

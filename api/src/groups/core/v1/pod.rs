@@ -1,18 +1,22 @@
 //! `Pod`: containers that run together on one node.
 
-use apimachinery::facts::pod::{MIRROR, is_terminal};
+use apimachinery::{
+    facts::pod::{MIRROR, is_terminal},
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    value::Struct,
+    view::{
+        List, View as _,
+        core::v1::{ContainerMut, Pod, PodStatusMut, PodTemplateSpec, ResourceRequirementsMut},
+    },
+};
 
-use crate::core::v1::{pod_spec, pod_template};
-use crate::object::Object;
-use crate::schema::types;
+use crate::groups::core::v1::{pod_spec, pod_template};
 use crate::strategy::{
     Generation, Kind, PROXY_VERBS, Part, READ_AND_CHANGE, SelectableField, Subresource, field_paths,
 };
 use crate::table::{age_column, column, name_column, wide};
-use crate::validation::{Errors, Path};
-use crate::value::Struct;
-use crate::view::core::v1::{ContainerMut, Pod, PodStatusMut, PodTemplateSpec, ResourceRequirementsMut};
-use crate::view::{List, View as _};
 
 mod app_armor;
 mod ephemeral_containers;

@@ -1,10 +1,15 @@
 //! `PodSpec` defaults and validation, for pods and pod templates.
 
+use apimachinery::{
+    names,
+    validation::{Errors, Path},
+    view::{
+        Any, List, View as _,
+        core::v1::{HostAlias, PodSpec},
+    },
+};
+
 use crate::meta;
-use crate::names;
-use crate::validation::{Errors, Path};
-use crate::view::core::v1::{HostAlias, PodSpec};
-use crate::view::{Any, List, View as _};
 
 mod container;
 mod defaults;

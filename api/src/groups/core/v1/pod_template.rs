@@ -1,21 +1,23 @@
 //! `PodTemplate`, and the `PodTemplateSpec` that workloads embed.
 
-use apimachinery::facts::pod::MIRROR;
+use apimachinery::{
+    facts::pod::MIRROR,
+    object::Object,
+    schema::types,
+    selector::LabelSelector,
+    validation::{Errors, Path},
+    value::Map,
+    view::{
+        Entries, View as _,
+        core::v1::{Container, PodSpec, PodTemplate, PodTemplateSpec, PodTemplateSpecMut, ReplicationController},
+    },
+};
 use jiff::Timestamp;
 
-use crate::core::v1::pod_spec::{self, profile_annotations};
+use crate::groups::core::v1::pod_spec::{self, profile_annotations};
 use crate::meta;
-use crate::object::Object;
-use crate::schema::types;
-use crate::selector::LabelSelector;
 use crate::strategy::{Generation, Kind};
 use crate::table::{Cell, Row, column, list_or_none, name_column, or_none};
-use crate::validation::{Errors, Path};
-use crate::value::Map;
-use crate::view::core::v1::{
-    Container, PodSpec, PodTemplate, PodTemplateSpec, PodTemplateSpecMut, ReplicationController,
-};
-use crate::view::{Entries, View as _};
 use crate::warnings::Warnings;
 
 /// Where the names of kinds with a template are used.

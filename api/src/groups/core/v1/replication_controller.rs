@@ -1,17 +1,18 @@
 //! `ReplicationController`: the predecessor of ReplicaSet.
 
+use apimachinery::{
+    object::Object,
+    schema::types,
+    selector::LabelSelector,
+    validation::{Errors, Path},
+    value::Struct,
+    view::{View as _, core::v1::ReplicationController},
+};
 use jiff::Timestamp;
 
-use crate::core::v1::{pod_spec::check_not_negative, pod_template};
-use crate::object::Object;
-use crate::schema::types;
-use crate::selector::LabelSelector;
+use crate::groups::core::v1::{pod_spec::check_not_negative, pod_template};
 use crate::strategy::{Generation, Kind, READ_AND_CHANGE, ScaleFields, SelectableField, Subresource, field_paths};
 use crate::table::{Row, age_column, integer, name_column, wide};
-use crate::validation::{Errors, Path};
-use crate::value::Struct;
-use crate::view::View as _;
-use crate::view::core::v1::ReplicationController;
 
 const FIELDS: [SelectableField; 1] = [SelectableField { absent: "0", ..SelectableField::text("status.replicas") }];
 

@@ -1,10 +1,12 @@
 //! Validation of resource names in requests, limits and quotas.
 
-use crate::names;
-use crate::quantity::{ParseError, Quantity};
-use crate::validation::{Errors, Path};
-use crate::value::{Map, Node};
-use crate::view::Any;
+use apimachinery::{
+    names,
+    quantity::{ParseError, Quantity},
+    validation::{Errors, Path},
+    value::{Map, Node},
+    view::Any,
+};
 
 /// Resources that pods ask for and are limited in.
 const COMPUTE: [&str; 9] = [

@@ -1,16 +1,20 @@
 //! `ResourceQuota`: limits a namespace's total resource usage.
 
+use apimachinery::{
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    view::{
+        Any, Entries, View as _,
+        core::v1::{ResourceQuota, ResourceQuotaSpec},
+    },
+};
 use jiff::Timestamp;
 
 use super::resource_name::{check_amount, check_for_quota, is_standard_for_quota};
 use crate::meta::shown_in_full;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Kind, Subresource};
 use crate::table::{Row, age_column, column, name_column};
-use crate::validation::{Errors, Path};
-use crate::view::core::v1::{ResourceQuota, ResourceQuotaSpec};
-use crate::view::{Any, Entries, View as _};
 use crate::warnings::Warnings;
 
 const UNSUPPORTED: &str = "unsupported scope";

@@ -1,22 +1,23 @@
 //! `Secret`: sensitive data by key, encrypted at rest.
 
+use apimachinery::{
+    codec::json,
+    names,
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    value::{Node, Struct},
+    view::{View as _, core::v1::Secret},
+};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
 
 use super::config_map::{check_frozen, decoded_len};
-use crate::certificates::v1::pem;
+use crate::groups::certificates::v1::pem;
 use crate::groups::immutable;
-use crate::json;
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Kind, SelectableField, field_paths};
 use crate::table::{Row, age_column, column, name_column};
-use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
-use crate::view::View as _;
-use crate::view::core::v1::Secret;
 use crate::warnings::Warnings;
 
 const SIZE_MAX: usize = 1024 * 1024;

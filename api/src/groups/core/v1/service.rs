@@ -1,17 +1,21 @@
 //! `Service`: a stable address for a set of pods. The API server allocates ClusterIPs and node ports after defaulting
 //! and before validation.
 
+use apimachinery::{
+    names,
+    object::Object,
+    schema::types,
+    selector::LabelSelector,
+    value::{Node, Struct},
+    view::{
+        List, View as _,
+        core::v1::{Service, ServicePort, ServiceSpec, ServiceSpecMut},
+    },
+};
 use jiff::Timestamp;
 
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
-use crate::selector::LabelSelector;
 use crate::strategy::{Kind, PROXY_VERBS, SelectableField, Subresource, field_paths};
 use crate::table::{Row, age_column, column, name_column, or_none, wide};
-use crate::value::{Node, Struct};
-use crate::view::core::v1::{Service, ServicePort, ServiceSpec, ServiceSpecMut};
-use crate::view::{List, View as _};
 
 mod addresses;
 mod check;

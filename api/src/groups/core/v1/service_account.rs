@@ -1,10 +1,13 @@
 //! `ServiceAccount`: the identity of a pod.
 
-use crate::object::Object;
-use crate::schema::types;
+use apimachinery::{
+    object::Object,
+    schema::types,
+    validation::Path,
+    view::{View as _, core::v1::ServiceAccount},
+};
+
 use crate::strategy::{Kind, Subresource};
-use crate::validation::Path;
-use crate::view::{View as _, core::v1::ServiceAccount};
 
 /// What kept the pods of an account to the secrets that it names.
 const OLD_LIMIT: (&str, &str) = (

@@ -1,19 +1,22 @@
 //! `EndpointSlice`: a subset of a Service's endpoints.
 
+use apimachinery::{
+    names,
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    value::Struct,
+    view::{
+        List, View as _,
+        discovery::v1::{EndpointPort, EndpointSlice},
+    },
+};
 use jiff::Timestamp;
 
-use crate::core::v1::endpoints::shorten;
-use crate::core::v1::pod_spec::check_choice;
+use crate::groups::core::v1::{endpoints::shorten, pod_spec::check_choice};
 use crate::groups::immutable;
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Generation, Kind};
 use crate::table::{Row, age_column, column, name_column};
-use crate::validation::{Errors, Path};
-use crate::value::Struct;
-use crate::view::discovery::v1::{EndpointPort, EndpointSlice};
-use crate::view::{List, View as _};
 use crate::warnings::Warnings;
 
 mod endpoints;

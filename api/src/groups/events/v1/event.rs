@@ -1,18 +1,19 @@
 //! `Event` of `events.k8s.io`. It is stored as a core Event, and is visible in both groups.
 
+use apimachinery::{
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    value::{Node, Struct},
+    view::{View as _, core::v1::Event},
+};
 use jiff::Timestamp;
 
-use crate::core::v1::event as core_event;
+use crate::groups::core::v1::event as core_event;
 use crate::groups::immutable;
 use crate::meta::check_immutable;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Conversion, Kind, SelectableField, field_paths};
 use crate::table::Row;
-use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
-use crate::view::View as _;
-use crate::view::core::v1::Event;
 
 const fn field(label: &'static str, path: &'static str) -> SelectableField {
     SelectableField { label, ..SelectableField::text(path) }

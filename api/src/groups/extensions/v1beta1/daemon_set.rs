@@ -1,10 +1,12 @@
 //! `DaemonSet` v1beta1: a view of `apps/v1`, with other defaults.
 
-use crate::apps::v1::{daemon_set as present, select_by_template};
+use apimachinery::{
+    value::Struct,
+    view::{View as _, apps::v1::DaemonSet},
+};
+
+use crate::groups::apps::v1::{daemon_set as present, select_by_template};
 use crate::strategy::Kind;
-use crate::value::Struct;
-use crate::view::View as _;
-use crate::view::apps::v1::DaemonSet;
 
 /// The kind.
 pub static KIND: Kind = Kind {

@@ -1,10 +1,12 @@
 //! `Deployment` v1beta1: a view of `apps/v1`, with other defaults.
 
-use crate::apps::v1::{deployment as present, select_by_template};
+use apimachinery::{
+    value::Struct,
+    view::{View as _, apps::v1::Deployment},
+};
+
+use crate::groups::apps::v1::{deployment as present, select_by_template};
 use crate::strategy::Kind;
-use crate::value::Struct;
-use crate::view::View as _;
-use crate::view::apps::v1::Deployment;
 
 /// What the group meant by "without limit".
 const UNLIMITED: i64 = i32::MAX as i64;

@@ -1,15 +1,21 @@
 //! `Ingress` v1beta1: a view of `networking.k8s.io/v1` with another schema. A backend is a flat service name and port,
 //! and the default backend is `backend`.
 
-use crate::networking::v1::ingress as present;
-use crate::schema::types;
-use crate::strategy::{Conversion, Kind};
-use crate::value::Struct;
-use crate::view::View as _;
-use crate::view::extensions::v1beta1::{
-    HTTPIngressPath, HTTPIngressPathMut, Ingress, IngressBackend, IngressBackendMut, IngressRule, IngressRuleMut,
+use apimachinery::{
+    schema::types,
+    value::Struct,
+    view::{
+        View as _,
+        extensions::v1beta1::{
+            HTTPIngressPath, HTTPIngressPathMut, Ingress, IngressBackend, IngressBackendMut, IngressRule,
+            IngressRuleMut,
+        },
+        networking::v1 as networking,
+    },
 };
-use crate::view::networking::v1 as networking;
+
+use crate::groups::networking::v1::ingress as present;
+use crate::strategy::{Conversion, Kind};
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -74,7 +80,7 @@ fn from_stored(stored: Struct) -> Struct {
 }
 
 /// An Ingress of type `ty` with the fields whose types are the same in both versions.
-fn common_part(from: Ingress<'_>, ty: crate::schema::Type) -> Struct {
+fn common_part(from: Ingress<'_>, ty: apimachinery::schema::Type) -> Struct {
     let mut out = Struct::new(ty);
     let mut to = Ingress::edit(&mut out);
     to.metadata().copy_from(*from.metadata());

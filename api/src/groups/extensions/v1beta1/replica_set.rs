@@ -1,8 +1,9 @@
 //! `ReplicaSet` v1beta1: a view of `apps/v1`, with other defaults.
 
-use crate::apps::v1::{replica_set as present, select_by_template};
+use apimachinery::value::Struct;
+
+use crate::groups::apps::v1::{replica_set as present, select_by_template};
 use crate::strategy::Kind;
-use crate::value::Struct;
 
 /// The kind.
 pub static KIND: Kind = Kind {

@@ -1,8 +1,10 @@
 //! Validation of both kinds' conditions: one per type.
 
-use crate::object::Object;
-use crate::validation::{Errors, Path};
-use crate::view::{Unstructured, View as _};
+use apimachinery::{
+    object::Object,
+    validation::{Errors, Path},
+    view::{Unstructured, View as _},
+};
 
 pub(super) fn check(object: &Object, errors: &mut Errors) {
     let path = Path::Root.field("status");

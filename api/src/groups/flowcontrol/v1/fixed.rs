@@ -1,10 +1,12 @@
 //! The mandatory flow schemas and priority levels. Their specs are fixed, so that some requests are always exempt and
 //! every request has a level.
 
-use crate::json::{self, Options};
-use crate::object::Object;
-use crate::validation::{Errors, Path};
-use crate::view::{Unstructured, View as _};
+use apimachinery::{
+    codec::json::{self, Options},
+    object::Object,
+    validation::{Errors, Path},
+    view::{Unstructured, View as _},
+};
 
 /// Everything that anybody may ask for.
 macro_rules! everything {
@@ -65,7 +67,7 @@ pub(super) fn check(object: &Object, fixed: &[Fixed], errors: &mut Errors) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::flowcontrol::v1::{flow_schema, priority_level_configuration};
+    use crate::groups::flowcontrol::v1::{flow_schema, priority_level_configuration};
     use crate::groups::kinds::testing::errors;
     use crate::strategy::Kind;
 

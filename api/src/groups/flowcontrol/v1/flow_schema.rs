@@ -1,18 +1,19 @@
 //! `FlowSchema`: classifies requests into flows, and assigns their priority level.
 
+use apimachinery::{
+    names,
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    value::Struct,
+    view::{View as _, flowcontrol::v1::FlowSchema},
+};
 use jiff::Timestamp;
 
 use super::{conditions, fixed};
 use crate::meta::shown_in_full;
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Generation, Kind, Scope, Subresource};
 use crate::table::{Cell, Row, age_column, column, name_column};
-use crate::validation::{Errors, Path};
-use crate::value::Struct;
-use crate::view::View as _;
-use crate::view::flowcontrol::v1::FlowSchema;
 
 mod rules;
 

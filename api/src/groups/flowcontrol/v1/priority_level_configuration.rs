@@ -1,18 +1,20 @@
 //! `PriorityLevelConfiguration`: a priority level's concurrency share and queuing.
 
+use apimachinery::{
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    value::Struct,
+    view::{
+        View as _,
+        flowcontrol::v1::{LimitedPriorityLevelConfiguration, PriorityLevelConfiguration, QueuingConfiguration},
+    },
+};
 use jiff::Timestamp;
 
 use super::{conditions, fixed};
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Generation, Kind, Scope, Subresource};
 use crate::table::{Row, age_column, column, name_column};
-use crate::validation::{Errors, Path};
-use crate::value::Struct;
-use crate::view::View as _;
-use crate::view::flowcontrol::v1::{
-    LimitedPriorityLevelConfiguration, PriorityLevelConfiguration, QueuingConfiguration,
-};
 
 const EXEMPT: &str = "exempt";
 const V1BETA3_ANNOTATION: &str = "flowcontrol.k8s.io/v1beta3-preserve-zero-concurrency-shares";

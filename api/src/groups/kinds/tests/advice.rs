@@ -1,8 +1,11 @@
 //! Table tests of each kind's warnings.
 
-use crate::groups::kinds::testing::{advice, created, defaulted};
+use crate::groups::{
+    apps, batch, core, discovery,
+    kinds::testing::{advice, created, defaulted},
+    networking, node, storage,
+};
 use crate::strategy::Kind;
-use crate::{apps, batch, core, discovery, networking, node_group, storage};
 
 /// A kind, an object, and what is told of it.
 static CASES: &[(&Kind, &str, &[&str])] = &[
@@ -101,7 +104,7 @@ static CASES: &[(&Kind, &str, &[&str])] = &[
         ],
     ),
     (
-        &node_group::v1::runtime_class::KIND,
+        &node::v1::runtime_class::KIND,
         "scheduling: {nodeSelector: {beta.kubernetes.io/os: linux}}",
         &["scheduling.nodeSelector[beta.kubernetes.io/os]: deprecated since v1.14; use \"kubernetes.io/os\" instead"],
     ),

@@ -1,8 +1,11 @@
 //! Rules that are newer than objects in the store: they refuse a new violation, and let a stored one be updated.
 
-use crate::groups::kinds::testing::{defaulted, errors};
+use crate::groups::{
+    admissionregistration, apiextensions, apps, core,
+    kinds::testing::{defaulted, errors},
+    networking, policy, resource, storage,
+};
 use crate::strategy::Kind;
-use crate::{admissionregistration, apiextensions, apps, core, networking, policy, resource, storage};
 
 const MAPPED: &str = "must not be an IPv4-mapped IPv6 address";
 const HOST_BITS: &str = "must not have bits set beyond the prefix length";

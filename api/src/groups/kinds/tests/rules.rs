@@ -1,12 +1,16 @@
 //! Table tests of validation, for kinds without their own test file.
 
-use crate::autoscaling::v1::scale;
+use apimachinery::{
+    names,
+    selector::FieldSelector,
+    stored::{self, StoredObject},
+};
+
 use crate::groups::kinds::testing::{check_all as check, created, defaulted, errors, row, update_errors, written};
-use crate::names;
-use crate::selector::FieldSelector;
-use crate::stored::{self, StoredObject};
+use crate::groups::{
+    apps, authentication, authorization, autoscaling::v1::scale, coordination, core, discovery, extensions, rbac,
+};
 use crate::strategy::{FieldFilter, Kind};
-use crate::{apps, authentication, authorization, coordination, core, discovery, extensions, rbac};
 
 const TEMPLATE: &str = "{metadata: {labels: {app: web}}, spec: {containers: [{name: c, image: 'web:1'}]}}";
 
@@ -317,7 +321,7 @@ fn rows_are_those_of_kubectl() {
             "web | Unknown | <none> | <unknown> | <unknown> | <none> | <none> | <unknown> | 6.1 (arm64) | <unknown>",
         ),
         (
-            &crate::networking::v1::ingress_class::KIND,
+            &crate::groups::networking::v1::ingress_class::KIND,
             "{metadata: {annotations: {ingressclass.kubernetes.io/is-default-class: 'true'}}, spec: {controller: a/b}}",
             "web (default) | a/b | <none> | <unknown>",
         ),

@@ -1,7 +1,8 @@
 //! Table tests of the workload kinds: defaults, validation, updates and columns.
 
+use apimachinery::object::Object;
+
 use crate::groups::kinds::testing::{defaulted, row, update_errors};
-use crate::object::Object;
 use crate::strategy::Kind;
 
 mod apps;

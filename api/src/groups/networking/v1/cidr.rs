@@ -1,9 +1,10 @@
 //! CIDR parsing and validation.
 
-use apimachinery::cidr::Cidr;
-
-use crate::names;
-use crate::validation::{Errors, Path};
+use apimachinery::{
+    cidr::Cidr,
+    names,
+    validation::{Errors, Path},
+};
 
 /// Reads a range, and reports one that is malformed or ambiguous.
 pub(super) fn check(text: &str, path: &Path<'_>, errors: &mut Errors) -> Option<Cidr> {

@@ -1,16 +1,20 @@
 //! `Ingress`: routes external HTTP requests to Services by host and path.
 
-use apimachinery::facts::class::INGRESS_CLASS_ANNOTATION as CLASS_ANNOTATION;
+use apimachinery::{
+    facts::class::INGRESS_CLASS_ANNOTATION as CLASS_ANNOTATION,
+    names,
+    object::Object,
+    schema::types,
+    validation::{Errors, Path, Value},
+    view::{
+        List, View as _,
+        networking::v1::{Ingress, IngressLoadBalancerIngress, IngressRule},
+    },
+};
 use jiff::Timestamp;
 
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Generation, Kind, Subresource};
 use crate::table::{Row, age_column, column, name_column};
-use crate::validation::{Errors, Path, Value};
-use crate::view::networking::v1::{Ingress, IngressLoadBalancerIngress, IngressRule};
-use crate::view::{List, View as _};
 use crate::warnings::Warnings;
 
 mod rules;

@@ -1,19 +1,23 @@
 //! `IngressClass`: which controller serves an Ingress, and with what parameters.
 
-use apimachinery::facts::class::is_default_ingress_class;
+use apimachinery::{
+    facts::class::is_default_ingress_class,
+    names,
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    value::Struct,
+    view::{
+        View as _,
+        core::v1::TypedLocalObjectReference,
+        networking::v1::{IngressClass, IngressClassParametersReference},
+    },
+};
 use jiff::Timestamp;
 
 use crate::groups::immutable;
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Generation, Kind, Scope};
 use crate::table::{Row, age_column, column, name_column};
-use crate::validation::{Errors, Path};
-use crate::value::Struct;
-use crate::view::View as _;
-use crate::view::core::v1::TypedLocalObjectReference;
-use crate::view::networking::v1::{IngressClass, IngressClassParametersReference};
 
 const CONTROLLER_MAX: usize = 250;
 

@@ -2,17 +2,18 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use apimachinery::{
+    names,
+    object::Object,
+    schema::types,
+    validation::{Errors, Path, quoted},
+    view::{View as _, networking::v1::IPAddress},
+};
 use jiff::Timestamp;
 
 use crate::meta::shown_in_full;
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Kind, Scope};
 use crate::table::{Row, column, name_column};
-use crate::validation::{Errors, Path, quoted};
-use crate::view::View as _;
-use crate::view::networking::v1::IPAddress;
 
 /// The kind.
 pub static KIND: Kind = Kind {

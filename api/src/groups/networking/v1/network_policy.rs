@@ -1,18 +1,22 @@
 //! `NetworkPolicy`: the allowed ingress and egress traffic of the selected pods.
 
+use apimachinery::{
+    names,
+    object::Object,
+    schema::types,
+    selector::{self, LabelSelector},
+    validation::{Errors, Path},
+    value::{Node, Struct},
+    view::{
+        List, View as _,
+        networking::v1::{IPBlock, NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort, NetworkPolicyPortMut},
+    },
+};
 use jiff::Timestamp;
 
 use super::cidr;
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
-use crate::selector::{self, LabelSelector};
 use crate::strategy::{Generation, Kind};
 use crate::table::{Row, age_column, column, name_column, or_none};
-use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
-use crate::view::networking::v1::{IPBlock, NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort, NetworkPolicyPortMut};
-use crate::view::{List, View as _};
 use crate::warnings::Warnings;
 
 const TYPES: [&str; 2] = ["Ingress", "Egress"];

@@ -1,16 +1,17 @@
 //! `ServiceCIDR`: a range of Service addresses. The only allowed change is adding a range of the other IP family.
 
+use apimachinery::{
+    object::Object,
+    schema::types,
+    validation::{Errors, Path, Value, quoted},
+    view::{List, View as _, networking::v1::ServiceCIDR},
+};
 use jiff::Timestamp;
 
 use super::cidr;
 use crate::meta::{check_immutable, check_unchanged};
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Kind, Scope, Subresource};
 use crate::table::{Row, age_column, column, name_column};
-use crate::validation::{Errors, Path, Value, quoted};
-use crate::view::networking::v1::ServiceCIDR;
-use crate::view::{List, View as _};
 
 /// The kind.
 pub static KIND: Kind = Kind {

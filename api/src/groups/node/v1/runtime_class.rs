@@ -1,18 +1,18 @@
 //! `RuntimeClass`: a container runtime configuration, with its overhead and scheduling constraints.
 
+use apimachinery::{
+    names,
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    view::{View as _, core::v1::Toleration, node::v1::RuntimeClass},
+};
 use jiff::Timestamp;
 
-use crate::core::v1::pod_spec::{check_overhead, check_tolerations};
+use crate::groups::core::v1::pod_spec::{check_overhead, check_tolerations};
 use crate::meta::{check_labels, check_unchanged, shown_in_full};
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Kind, Scope};
 use crate::table::{Row, age_column, column, name_column};
-use crate::validation::{Errors, Path};
-use crate::view::View as _;
-use crate::view::core::v1::Toleration;
-use crate::view::node::v1::RuntimeClass;
 
 /// The kind.
 pub static KIND: Kind = Kind {

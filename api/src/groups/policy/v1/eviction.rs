@@ -1,6 +1,7 @@
 //! `Eviction`: a pod deletion that respects disruption budgets. Posted to `pods/<name>/eviction`, and never stored.
 
-use crate::schema::types;
+use apimachinery::schema::types;
+
 use crate::strategy::{Kind, Scope};
 
 /// The body of `pods/eviction`.

@@ -1,21 +1,21 @@
 //! `PodDisruptionBudget`: limits the voluntary disruptions of a group of pods.
 
+use apimachinery::{
+    names,
+    object::Object,
+    schema::types,
+    selector,
+    validation::{Errors, Path},
+    value::Node,
+    view::{Any, View as _, policy::v1::PodDisruptionBudget},
+};
 use jiff::Timestamp;
 
-use crate::apps::v1::check_count_or_percent;
-use crate::core::v1::pod_spec::check_not_negative;
 use crate::groups::conditions;
+use crate::groups::{apps::v1::check_count_or_percent, core::v1::pod_spec::check_not_negative};
 use crate::meta::{check_ratcheted, shown_in_full};
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
-use crate::selector;
 use crate::strategy::{Generation, Kind, Subresource};
 use crate::table::{Cell, Row, age_column, column, integer, name_column};
-use crate::validation::{Errors, Path};
-use crate::value::Node;
-use crate::view::policy::v1::PodDisruptionBudget;
-use crate::view::{Any, View as _};
 
 /// The kind.
 pub static KIND: Kind = Kind {

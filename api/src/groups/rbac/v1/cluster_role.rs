@@ -1,12 +1,14 @@
 //! `ClusterRole`: permissions in all namespaces, on cluster-scoped resources and on non-resource URLs.
 
+use apimachinery::{
+    schema::types,
+    selector,
+    validation::{Path, Value},
+    view::{View as _, rbac::v1::ClusterRole},
+};
+
 use super::rules::{self, Reach};
-use crate::schema::types;
-use crate::selector;
 use crate::strategy::{Kind, Scope};
-use crate::validation::{Path, Value};
-use crate::view::View as _;
-use crate::view::rbac::v1::ClusterRole;
 
 /// The kind.
 pub static KIND: Kind = Kind {

@@ -1,7 +1,8 @@
 //! `ClusterRoleBinding`: grants a role cluster-wide.
 
+use apimachinery::schema::types;
+
 use super::rules;
-use crate::schema::types;
 use crate::strategy::{Kind, Scope};
 
 /// The kind.

@@ -1,7 +1,8 @@
 //! `Role`: permissions in one namespace.
 
+use apimachinery::schema::types;
+
 use super::rules::{self, Reach};
-use crate::schema::types;
 use crate::strategy::Kind;
 
 /// The kind.

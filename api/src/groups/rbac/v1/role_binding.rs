@@ -1,7 +1,8 @@
 //! `RoleBinding`: grants a role in one namespace.
 
+use apimachinery::schema::types;
+
 use super::rules;
-use crate::schema::types;
 use crate::strategy::Kind;
 
 /// The kind.

@@ -1,15 +1,19 @@
 //! Validation shared by roles and bindings: rules, subjects and role references.
 
+use apimachinery::{
+    names,
+    object::Object,
+    validation::{Errors, Path, Value},
+    value::Struct,
+    view::{
+        self, View as _,
+        rbac::v1::{PolicyRule, Role, RoleBinding, Subject},
+    },
+};
 use jiff::Timestamp;
 
-use crate::names;
-use crate::object::Object;
 use crate::strategy::Kind;
 use crate::table::{Cell, Column, Row, age_column, column, name_column, wide};
-use crate::validation::{Errors, Path, Value};
-use crate::value::Struct;
-use crate::view::rbac::v1::{PolicyRule, Role, RoleBinding, Subject};
-use crate::view::{self, View as _};
 
 /// The group of these kinds, of roles and of users and groups as subjects.
 pub(super) const GROUP: &str = "rbac.authorization.k8s.io";

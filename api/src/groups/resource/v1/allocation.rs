@@ -1,19 +1,23 @@
 //! Validation of the devices allocated to a claim, and of the status that their drivers report.
 
-use apimachinery::cidr::Cidr;
+use apimachinery::{
+    cidr::Cidr,
+    names,
+    object::Object,
+    validation::{Errors, Path},
+    view::{
+        List, View as _,
+        resource::v1::{
+            AllocatedDeviceStatus, AllocationResult, Device, DeviceAllocationConfiguration, NetworkDeviceData,
+            ResourceClaim, ResourceClaimSpec,
+        },
+    },
+};
 
 use super::configuration::{self, CONFIGURATIONS_MAX};
 use super::{device, device_claim, sharing};
-use crate::core::v1::pod_spec::{check_choice, check_node_selector};
 use crate::groups::conditions;
-use crate::names;
-use crate::object::Object;
-use crate::validation::{Errors, Path};
-use crate::view::resource::v1::{
-    AllocatedDeviceStatus, AllocationResult, Device, DeviceAllocationConfiguration, NetworkDeviceData, ResourceClaim,
-    ResourceClaimSpec,
-};
-use crate::view::{List, View as _};
+use crate::groups::core::v1::pod_spec::{check_choice, check_node_selector};
 
 const RESULTS_MAX: usize = 32;
 const CONDITIONS_MAX: usize = 8;

@@ -1,12 +1,15 @@
 //! Validation shared by claims and classes: device selectors and opaque driver configuration.
 
+use apimachinery::{
+    names,
+    validation::{Errors, Path},
+    value::Node,
+    view::{
+        List, View as _,
+        resource::v1::{DeviceClaimConfiguration, DeviceSelector},
+    },
+};
 use cel::device::Selector;
-
-use crate::names;
-use crate::validation::{Errors, Path};
-use crate::value::Node;
-use crate::view::resource::v1::{DeviceClaimConfiguration, DeviceSelector};
-use crate::view::{List, View as _};
 
 const SELECTORS_MAX: usize = 32;
 pub(super) const CONFIGURATIONS_MAX: usize = 32;

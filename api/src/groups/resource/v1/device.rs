@@ -1,10 +1,13 @@
 //! Devices: names, attributes, taints, tolerations.
 
+use apimachinery::{
+    names,
+    validation::{Errors, Path},
+    view::resource::v1::{Device, DeviceAttribute, DeviceTaint, DeviceToleration},
+};
+
 use super::{request_policy, sharing};
-use crate::core::v1::pod_spec::check_choice;
-use crate::names;
-use crate::validation::{Errors, Path};
-use crate::view::resource::v1::{Device, DeviceAttribute, DeviceTaint, DeviceToleration};
+use crate::groups::core::v1::pod_spec::check_choice;
 
 const EFFECTS: [&str; 3] = ["NoExecute", "NoSchedule", "None"];
 const IDENTIFIER_MAX: usize = 32;

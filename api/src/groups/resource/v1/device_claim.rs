@@ -1,13 +1,19 @@
 //! `DeviceClaim`: the device requests of a claim or a claim template.
 
+use apimachinery::{
+    names,
+    validation::{Errors, Path},
+    view::{
+        List, Read, View as _,
+        resource::v1::{
+            DeviceRequest, DeviceSubRequest, ExactDeviceRequest, ExactDeviceRequestMut, ResourceClaimSpec,
+            ResourceClaimSpecMut,
+        },
+    },
+};
+
 use super::configuration::{self, CONFIGURATIONS_MAX};
 use super::device;
-use crate::names;
-use crate::validation::{Errors, Path};
-use crate::view::resource::v1::{
-    DeviceRequest, DeviceSubRequest, ExactDeviceRequest, ExactDeviceRequestMut, ResourceClaimSpec, ResourceClaimSpecMut,
-};
-use crate::view::{List, Read, View as _};
 
 const REQUESTS_MAX: usize = 32;
 const ALTERNATIVES_MAX: usize = 8;
@@ -112,7 +118,7 @@ fn check_request(request: DeviceRequest<'_>, path: &Path<'_>, errors: &mut Error
         (None, true) => errors.required(path, "exactly one of `exactly` or `firstAvailable` is required"),
         (Some(_), false) => {
             let detail = "exactly one of `exactly` or `firstAvailable` is required, but multiple fields are set";
-            errors.invalid(path, crate::validation::Value::text("null"), detail);
+            errors.invalid(path, apimachinery::validation::Value::text("null"), detail);
         }
         (Some(exactly), true) => check_devices(exactly, &path.field("exactly"), errors),
         (None, false) => {

@@ -1,13 +1,15 @@
 //! `DeviceClass`: a category of devices that claims request by name.
 
+use apimachinery::{
+    names,
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    view::{List, View as _, resource::v1::DeviceClass},
+};
+
 use super::configuration::{self, CONFIGURATIONS_MAX};
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Generation, Kind, Scope};
-use crate::validation::{Errors, Path};
-use crate::view::resource::v1::DeviceClass;
-use crate::view::{List, View as _};
 
 /// The kind.
 pub static KIND: Kind = Kind {

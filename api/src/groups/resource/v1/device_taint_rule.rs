@@ -1,15 +1,17 @@
 //! `DeviceTaintRule`: puts a taint on all devices it selects.
 
+use apimachinery::{
+    names,
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    view::{View as _, resource::v1::DeviceTaintRule},
+};
+
 use super::device;
 use crate::groups::conditions;
 use crate::meta::check_ratcheted;
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Generation, Kind, Scope, Subresource};
-use crate::validation::{Errors, Path};
-use crate::view::View as _;
-use crate::view::resource::v1::DeviceTaintRule;
 
 const CONDITIONS_MAX: usize = 8;
 

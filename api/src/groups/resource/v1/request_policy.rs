@@ -1,9 +1,13 @@
 //! Validation of the policy by which the scheduler rounds up a request for part of a shared device's capacity.
 
-use crate::quantity::Quantity;
-use crate::validation::{Errors, Path};
-use crate::view::resource::v1::{CapacityRequestPolicyRange, DeviceCapacity};
-use crate::view::{Any, View as _};
+use apimachinery::{
+    quantity::Quantity,
+    validation::{Errors, Path},
+    view::{
+        Any, View as _,
+        resource::v1::{CapacityRequestPolicyRange, DeviceCapacity},
+    },
+};
 
 const VALUES_MAX: usize = 10;
 

@@ -1,17 +1,21 @@
 //! `ResourceClaim`: a request for devices. Its spec is immutable, and so is an allocation.
 
+use apimachinery::{
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    view::{
+        List, View as _,
+        resource::v1::{ResourceClaim, ResourceClaimConsumerReference},
+    },
+};
 use jiff::Timestamp;
 
 use super::{allocation, device_claim};
 use crate::groups::immutable;
 use crate::meta::check_immutable;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Kind, Subresource};
 use crate::table::{Row, age_column, column, name_column};
-use crate::validation::{Errors, Path};
-use crate::view::resource::v1::{ResourceClaim, ResourceClaimConsumerReference};
-use crate::view::{List, View as _};
 
 const CONSUMERS_MAX: usize = 256;
 

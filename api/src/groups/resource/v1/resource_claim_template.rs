@@ -1,14 +1,16 @@
 //! `ResourceClaimTemplate`: the template of a claim that is created for each pod.
 
+use apimachinery::{
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    view::{View as _, resource::v1::ResourceClaimTemplate},
+};
+
 use super::device_claim;
 use crate::groups::immutable;
 use crate::meta::{check_annotations, check_labels};
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::Kind;
-use crate::validation::{Errors, Path};
-use crate::view::View as _;
-use crate::view::resource::v1::ResourceClaimTemplate;
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -50,7 +52,7 @@ mod tests {
                 &[
                     &format!(
                         "spec.metadata.labels: Invalid value: \"a b\": {}",
-                        crate::names::qualified_name("a b")[0]
+                        apimachinery::names::qualified_name("a b")[0]
                     ),
                     "spec.metadata.name: Forbidden: cannot be set",
                     "spec.spec.devices.requests[0]: Required value: exactly one of `exactly` or `firstAvailable` is required",

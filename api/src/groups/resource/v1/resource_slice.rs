@@ -1,19 +1,23 @@
 //! `ResourceSlice`: some of a driver's devices, and the nodes that can use them.
 
+use apimachinery::{
+    names,
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    view::{
+        List, View as _,
+        resource::v1::{Device, ResourceSlice, ResourceSliceSpec},
+    },
+};
 use jiff::Timestamp;
 
 use super::device_claim::check_distinct;
 use super::{device, sharing};
 use crate::groups::immutable;
 use crate::meta::check_unchanged;
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Generation, Kind, Scope, SelectableField, field_paths};
 use crate::table::{Row, age_column, column, name_column};
-use crate::validation::{Errors, Path};
-use crate::view::resource::v1::{Device, ResourceSlice, ResourceSliceSpec};
-use crate::view::{List, View as _};
 
 /// Half as many if there is more to them.
 const DEVICES_MAX: usize = 128;

@@ -1,12 +1,17 @@
 //! Validation of shared counters, per-device node selection and binding conditions.
 
-use crate::core::v1::pod_spec::check_node_selector;
-use crate::names;
-use crate::validation::{Errors, Path, Value};
-use crate::value::Node;
-use crate::view::core::v1::NodeSelector;
-use crate::view::resource::v1::{Counter, Device, ResourceSliceSpec};
-use crate::view::{Entries, View as _};
+use apimachinery::{
+    names,
+    validation::{Errors, Path, Value},
+    value::Node,
+    view::{
+        Entries, View as _,
+        core::v1::NodeSelector,
+        resource::v1::{Counter, Device, ResourceSliceSpec},
+    },
+};
+
+use crate::groups::core::v1::pod_spec::check_node_selector;
 
 const COUNTERS_MAX: usize = 32;
 const CONDITIONS_MAX: usize = 4;

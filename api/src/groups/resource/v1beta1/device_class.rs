@@ -1,6 +1,6 @@
 //! `DeviceClass` v1beta1: a view of `resource.k8s.io/v1`.
 
-use crate::resource::v1::device_class as present;
+use crate::groups::resource::v1::device_class as present;
 use crate::strategy::Kind;
 
 /// The kind.

@@ -1,9 +1,14 @@
 //! Converts v1beta1 device requests, whose fields are next to the request's name instead of under `exactly`.
 
-use crate::resource::v1::device_claim;
-use crate::view::resource::v1;
-use crate::view::resource::v1beta1::{ResourceClaimSpec, ResourceClaimSpecMut};
-use crate::view::{Any, Place, View as _};
+use apimachinery::view::{
+    Any, Place, View as _,
+    resource::{
+        v1,
+        v1beta1::{ResourceClaimSpec, ResourceClaimSpecMut},
+    },
+};
+
+use crate::groups::resource::v1::device_claim;
 
 /// What is asked for.
 const ASKED: [&str; 7] =

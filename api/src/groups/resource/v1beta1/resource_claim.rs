@@ -1,13 +1,17 @@
 //! `ResourceClaim` v1beta1: a view of `resource.k8s.io/v1`, where requests are nested one level deeper.
 
+use apimachinery::{
+    schema::types,
+    value::Struct,
+    view::{
+        View as _,
+        resource::{v1, v1beta1::ResourceClaim},
+    },
+};
+
 use super::requests;
-use crate::resource::v1::resource_claim as present;
-use crate::schema::types;
+use crate::groups::resource::v1::resource_claim as present;
 use crate::strategy::{Conversion, Kind};
-use crate::value::Struct;
-use crate::view::View as _;
-use crate::view::resource::v1;
-use crate::view::resource::v1beta1::ResourceClaim;
 
 /// The kind.
 pub static KIND: Kind = Kind {

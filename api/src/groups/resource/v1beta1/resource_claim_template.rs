@@ -1,13 +1,17 @@
 //! `ResourceClaimTemplate` v1beta1: a view of `resource.k8s.io/v1`, where requests are nested one level deeper.
 
+use apimachinery::{
+    schema::types,
+    value::Struct,
+    view::{
+        View as _,
+        resource::{v1, v1beta1::ResourceClaimTemplate},
+    },
+};
+
 use super::requests;
-use crate::resource::v1::resource_claim_template as present;
-use crate::schema::types;
+use crate::groups::resource::v1::resource_claim_template as present;
 use crate::strategy::{Conversion, Kind};
-use crate::value::Struct;
-use crate::view::View as _;
-use crate::view::resource::v1;
-use crate::view::resource::v1beta1::ResourceClaimTemplate;
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -61,7 +65,7 @@ mod tests {
             errors(&KIND, &manifest.replace("gpus", "G")),
             [format!(
                 "spec.spec.devices.requests[0].exactly.deviceClassName: Invalid value: \"G\": {}",
-                crate::names::dns1123_subdomain("G")[0]
+                apimachinery::names::dns1123_subdomain("G")[0]
             )]
         );
     }

@@ -1,13 +1,17 @@
 //! `ResourceSlice` v1beta1: a view of `resource.k8s.io/v1`, with a device's fields under `basic`.
 
+use apimachinery::{
+    schema::{Type, types},
+    value::Struct,
+    view::{
+        Any, Place, View as _,
+        resource::{v1, v1beta1::ResourceSlice},
+    },
+};
+
 use super::requests::copy_name;
-use crate::resource::v1::resource_slice as present;
-use crate::schema::{Type, types};
+use crate::groups::resource::v1::resource_slice as present;
 use crate::strategy::{Conversion, Kind, copy_field};
-use crate::value::Struct;
-use crate::view::resource::v1;
-use crate::view::resource::v1beta1::ResourceSlice;
-use crate::view::{Any, Place, View as _};
 
 /// The kind.
 pub static KIND: Kind = Kind {

@@ -1,6 +1,6 @@
 //! `DeviceTaintRule` v1beta2: a view of `resource.k8s.io/v1`.
 
-use crate::resource::v1::device_taint_rule as present;
+use crate::groups::resource::v1::device_taint_rule as present;
 use crate::strategy::Kind;
 
 /// The kind.

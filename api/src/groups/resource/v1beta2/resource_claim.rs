@@ -1,6 +1,6 @@
 //! `ResourceClaim` v1beta2: a view of `resource.k8s.io/v1`.
 
-use crate::resource::v1::resource_claim as present;
+use crate::groups::resource::v1::resource_claim as present;
 use crate::strategy::Kind;
 
 /// The kind.

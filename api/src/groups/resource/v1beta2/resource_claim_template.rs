@@ -1,6 +1,6 @@
 //! `ResourceClaimTemplate` v1beta2: a view of `resource.k8s.io/v1`.
 
-use crate::resource::v1::resource_claim_template as present;
+use crate::groups::resource::v1::resource_claim_template as present;
 use crate::strategy::Kind;
 
 /// The kind.

@@ -1,16 +1,17 @@
 //! `PriorityClass`: a named pod priority. The two highest are reserved for the system.
 
+use apimachinery::{
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    view::{View as _, scheduling::v1::PriorityClass},
+};
 use jiff::Timestamp;
 
-use crate::core::v1::pod_spec::check_choice;
+use crate::groups::core::v1::pod_spec::check_choice;
 use crate::meta::check_unchanged;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Generation, Kind, Scope};
 use crate::table::{Cell, Row, age_column, boolean, column, integer, name_column};
-use crate::validation::{Errors, Path};
-use crate::view::View as _;
-use crate::view::scheduling::v1::PriorityClass;
 
 /// Names with this prefix are the system's.
 const SYSTEM_PREFIX: &str = "system-";

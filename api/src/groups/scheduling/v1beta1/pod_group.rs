@@ -1,15 +1,20 @@
 //! `PodGroup`: pods that are scheduled together, or not at all.
 
+use apimachinery::{
+    names,
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    value::Struct,
+    view::{
+        View as _,
+        scheduling::v1beta1::{PodGroup, PodGroupTemplate},
+    },
+};
+
 use super::template;
 use crate::meta::check_immutable;
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Generation, Kind, Subresource};
-use crate::validation::{Errors, Path};
-use crate::value::Struct;
-use crate::view::View as _;
-use crate::view::scheduling::v1beta1::{PodGroup, PodGroupTemplate};
 
 /// The kind.
 pub static KIND: Kind = Kind {

@@ -1,11 +1,16 @@
 //! Validation shared by pod groups and their templates.
 
-use crate::core::v1::pod_spec::check_choice;
-use crate::names;
-use crate::validation::{Errors, Path};
-use crate::value::Struct;
-use crate::view::View as _;
-use crate::view::scheduling::v1beta1::{PodGroupSchedulingPolicy, PodGroupTemplate};
+use apimachinery::{
+    names,
+    validation::{Errors, Path},
+    value::Struct,
+    view::{
+        View as _,
+        scheduling::v1beta1::{PodGroupSchedulingPolicy, PodGroupTemplate},
+    },
+};
+
+use crate::groups::core::v1::pod_spec::check_choice;
 
 const POLICIES: [&str; 2] = ["Never", "PreemptLowerPriority"];
 const CONSTRAINTS_MAX: usize = 1;

@@ -1,15 +1,20 @@
 //! `Workload`: the pod group templates of one workload.
 
+use apimachinery::{
+    names,
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    value::Node,
+    view::{
+        List, View as _,
+        scheduling::v1beta1::{CompositePodGroupTemplate, Workload, WorkloadSpec},
+    },
+};
+
 use super::template;
 use crate::meta::check_immutable;
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Generation, Kind};
-use crate::validation::{Errors, Path};
-use crate::value::Node;
-use crate::view::scheduling::v1beta1::{CompositePodGroupTemplate, Workload, WorkloadSpec};
-use crate::view::{List, View as _};
 
 const TEMPLATES_MAX: usize = 8;
 /// Templates of groups of pods, and of groups of such groups.

@@ -1,16 +1,20 @@
 //! `CSIDriver`: a CSI driver's capabilities and requirements.
 
+use apimachinery::{
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    value::Struct,
+    view::{
+        List, View as _,
+        storage::v1::{CSIDriver, TokenRequest},
+    },
+};
 use jiff::Timestamp;
 
 use crate::meta::{check_immutable, check_unchanged};
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Generation, Kind, Scope};
 use crate::table::{Row, age_column, boolean, column, name_column};
-use crate::validation::{Errors, Path};
-use crate::value::Struct;
-use crate::view::storage::v1::{CSIDriver, TokenRequest};
-use crate::view::{List, View as _};
 use crate::warnings::Warnings;
 
 const SECONDS_MIN: i64 = 10 * 60;

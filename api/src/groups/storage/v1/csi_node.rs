@@ -1,15 +1,19 @@
 //! `CSINode`: a node's CSI drivers. Entries can be added and removed, but only their allocatable count can change.
 
+use apimachinery::{
+    names,
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    view::{
+        List, View as _,
+        storage::v1::{CSINode, CSINodeDriver},
+    },
+};
 use jiff::Timestamp;
 
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Kind, Scope};
 use crate::table::{Row, age_column, integer, name_column};
-use crate::validation::{Errors, Path};
-use crate::view::storage::v1::{CSINode, CSINodeDriver};
-use crate::view::{List, View as _};
 
 const NODE_ID_MAX: usize = 256;
 
@@ -55,7 +59,7 @@ fn check(node: &Object, errors: &mut Errors) {
             errors.invalid(&path.field("nodeID"), id, format!("must be {NODE_ID_MAX} characters or less"));
         }
         let count = driver.allocatable().count();
-        crate::core::v1::pod_spec::check_not_negative(count, &path.field("allocatable").field("count"), errors);
+        crate::groups::core::v1::pod_spec::check_not_negative(count, &path.field("allocatable").field("count"), errors);
         if drivers(node).iter().take(index).any(|before| before.name() == name) {
             errors.duplicate(&path.field("name"), name);
         }

@@ -1,18 +1,19 @@
 //! `CSIStorageCapacity`: the capacity left for a storage class in one topology segment.
 
+use apimachinery::{
+    names,
+    object::Object,
+    quantity::Quantity,
+    schema::types,
+    selector,
+    validation::{Errors, Path, Value},
+    view::{View as _, storage::v1::CSIStorageCapacity},
+};
 use jiff::Timestamp;
 
 use crate::meta::{check_immutable, check_unchanged};
-use crate::names;
-use crate::object::Object;
-use crate::quantity::Quantity;
-use crate::schema::types;
-use crate::selector;
 use crate::strategy::Kind;
 use crate::table::{Row, column, name_column};
-use crate::validation::{Errors, Path, Value};
-use crate::view::View as _;
-use crate::view::storage::v1::CSIStorageCapacity;
 
 /// The kind.
 pub static KIND: Kind = Kind {

@@ -1,7 +1,9 @@
 //! Size limits of opaque driver parameters.
 
-use crate::validation::{Errors, Path};
-use crate::view::Entries;
+use apimachinery::{
+    validation::{Errors, Path},
+    view::Entries,
+};
 
 const COUNT_MAX: usize = 512;
 const SIZE_MAX: usize = 256 * 1024;

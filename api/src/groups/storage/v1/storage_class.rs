@@ -1,18 +1,18 @@
 //! `StorageClass`: how volumes of a class are provisioned. Fields that affect existing volumes are immutable.
 
+use apimachinery::{
+    names,
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    view::{List, View as _, core::v1::TopologySelectorTerm, storage::v1::StorageClass},
+};
 use jiff::Timestamp;
 
 use super::parameters;
 use crate::meta::check_unchanged;
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Kind, Scope};
 use crate::table::{Cell, Row, age_column, column, name_column};
-use crate::validation::{Errors, Path};
-use crate::view::core::v1::TopologySelectorTerm;
-use crate::view::storage::v1::StorageClass;
-use crate::view::{List, View as _};
 use crate::warnings::Warnings;
 
 /// The kind.

@@ -1,18 +1,18 @@
 //! `VolumeAttachment`: a request to attach a volume to a node. Its spec is immutable, and the driver sets its status.
 
+use apimachinery::{
+    names,
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    view::{View as _, core::v1::PersistentVolumeSpec, storage::v1::VolumeAttachment},
+};
 use jiff::Timestamp;
 
-use crate::core::v1::{persistent_volume, persistent_volume_claim};
+use crate::groups::core::v1::{persistent_volume, persistent_volume_claim};
 use crate::meta::{check_ratcheted, shown_in_full};
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Kind, Scope, Subresource};
 use crate::table::{Column, Row, age_column, boolean, column, name_column};
-use crate::validation::{Errors, Path};
-use crate::view::View as _;
-use crate::view::core::v1::PersistentVolumeSpec;
-use crate::view::storage::v1::VolumeAttachment;
 
 const ERROR_MAX: usize = 1024;
 const METADATA_MAX: usize = 256 * 1024;

@@ -1,16 +1,17 @@
 //! `VolumeAttributesClass`: attributes of volumes that a driver can change while they are in use.
 
+use apimachinery::{
+    names,
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    view::{View as _, storage::v1::VolumeAttributesClass},
+};
 use jiff::Timestamp;
 
 use super::parameters;
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Kind, Scope};
 use crate::table::{Row, age_column, column, name_column};
-use crate::validation::{Errors, Path};
-use crate::view::View as _;
-use crate::view::storage::v1::VolumeAttributesClass;
 
 /// The kind.
 pub static KIND: Kind = Kind {

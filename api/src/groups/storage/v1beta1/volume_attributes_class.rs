@@ -1,6 +1,6 @@
 //! `VolumeAttributesClass` v1beta1: a view of `storage.k8s.io/v1`.
 
-use crate::storage::v1::volume_attributes_class as present;
+use crate::groups::storage::v1::volume_attributes_class as present;
 use crate::strategy::Kind;
 
 /// The kind.

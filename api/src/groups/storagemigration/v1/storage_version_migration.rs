@@ -1,14 +1,16 @@
 //! `StorageVersionMigration`: a one-time request to rewrite all objects of a resource.
 
+use apimachinery::{
+    names,
+    object::Object,
+    schema::types,
+    validation::{Errors, Path},
+    view::{View as _, storagemigration::v1::StorageVersionMigration},
+};
+
 use crate::groups::immutable;
-use crate::names;
-use crate::object::Object;
-use crate::schema::types;
 use crate::strategy::{Kind, Scope, Subresource};
 use crate::table::{Row, column, name_column};
-use crate::validation::{Errors, Path};
-use crate::view::View as _;
-use crate::view::storagemigration::v1::StorageVersionMigration;
 
 /// How a migration ends.
 const ENDS: [&str; 2] = ["Succeeded", "Failed"];

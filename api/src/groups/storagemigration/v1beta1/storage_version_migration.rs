@@ -1,6 +1,6 @@
 //! `StorageVersionMigration` v1beta1: a view of `storagemigration.k8s.io/v1`.
 
-use crate::storagemigration::v1::storage_version_migration as present;
+use crate::groups::storagemigration::v1::storage_version_migration as present;
 use crate::strategy::Kind;
 
 /// The kind.

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use api::{
+use apimachinery::{
     names,
     validation::{Errors, Path},
 };

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use api::view::{Any, View as _};
+use apimachinery::view::{Any, View as _};
 use arc_swap::ArcSwapOption;
 use serde_json::Value;
 use tokio::{
@@ -28,7 +28,7 @@ const RETRY: Duration = Duration::from_secs(10);
 const WAIT: Duration = Duration::from_secs(5);
 const MAX_WAITING: usize = 256;
 
-api::view! {
+apimachinery::view! {
     struct Discovery, DiscoveryMut {
         "issuer" issuer: &'a str,
         "jwks_uri" jwks_uri: Option<&'a str>,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use api::view::View as _;
+use apimachinery::view::View as _;
 use serde_json::{Value, json};
 
 use super::{
@@ -190,7 +190,7 @@ fn strings(value: &Value) -> Result<Vec<String>, String> {
 
 fn compile_extra(Extra { key, value_expression }: &Extra) -> Result<Expression, String> {
     let (domain, path) = key.split_once('/').unwrap_or_default();
-    if path.is_empty() || !api::names::dns1123_subdomain(domain).is_empty() || *key != key.to_lowercase() {
+    if path.is_empty() || !apimachinery::names::dns1123_subdomain(domain).is_empty() || *key != key.to_lowercase() {
         return Err(format!("key: {key:?} must be a domain-prefixed path in lower case, such as example.com/team"));
     }
     if [".k8s.io", ".kubernetes.io"].into_iter().any(|reserved| format!(".{domain}").ends_with(reserved)) {

@@ -1,6 +1,6 @@
 //! Reads JSON Web Tokens and JSON Web Keys, without I/O.
 
-use api::view::{Any, List, View as _};
+use apimachinery::view::{Any, List, View as _};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use ring::signature::{self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde_json::Value;
@@ -8,7 +8,7 @@ use serde_json::Value;
 /// An issuer's clock may be ahead by this much, as in Kubernetes.
 const NOT_BEFORE_LEEWAY_SECONDS: f64 = 60.0;
 
-api::view! {
+apimachinery::view! {
     struct Header, HeaderMut {
         "alg" algorithm: &'a str,
         "kid" key_id: &'a str,

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use api::stored::StoredObject;
+use apimachinery::stored::StoredObject;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use store::{Event, WatchRange, WatchStream, mvccpb::KeyValue, watch::Step};

@@ -1,13 +1,16 @@
 //! The API objects that a pod or a PersistentVolume refers to.
 
-use api::view::{
-    View as _,
-    core::v1::{
-        Container, LocalObjectReference, PersistentVolumeSpec, Pod, PodSpec, SecretReference, Volume, VolumeProjection,
+pub(crate) use apimachinery::facts::pod::MIRROR;
+use apimachinery::{
+    facts::pod::ephemeral_claim_name,
+    view::{
+        View as _,
+        core::v1::{
+            Container, LocalObjectReference, PersistentVolumeSpec, Pod, PodSpec, SecretReference, Volume,
+            VolumeProjection,
+        },
     },
 };
-pub(crate) use apimachinery::facts::pod::MIRROR;
-use apimachinery::facts::pod::ephemeral_claim_name;
 
 /// The containers, then the init containers and the ephemeral ones.
 pub(crate) fn containers(spec: PodSpec<'_>) -> impl Iterator<Item = Container<'_>> {

@@ -2,7 +2,8 @@
 //!
 //! An agent names a view in the header `Kontiki-View`. That is no credential: the views are open to every node.
 
-use api::{json, status::Status};
+use api::status::Status;
+use apimachinery::codec::json;
 use axum::response::Response;
 use http::{HeaderMap, header};
 

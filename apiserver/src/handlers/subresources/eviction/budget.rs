@@ -2,10 +2,12 @@
 //! allowance. The disruption controller refunds it if the pod is not deleted.
 
 use api::{
-    Object,
     kind::Kind,
-    selector::LabelSelector,
     status::{Cause, Reason, Status},
+};
+use apimachinery::{
+    Object,
+    selector::LabelSelector,
     view::{
         View as _,
         core::v1::Pod,
@@ -126,7 +128,7 @@ fn take(budget: &mut Object, pod: &str, now: Timestamp) -> Result<()> {
     }
     let mut budget = PodDisruptionBudget::edit(budget);
     budget.status().disruptions_allowed().set(allowed - 1);
-    budget.status().disrupted_pods().insert(pod, api::time::format(now));
+    budget.status().disrupted_pods().insert(pod, apimachinery::time::format(now));
     if allowed == 1 {
         note_exhaustion(&mut budget.status(), now);
     }
@@ -140,7 +142,7 @@ fn note_exhaustion(status: &mut PodDisruptionBudgetStatusMut<'_>, now: Timestamp
         condition.type_().set(CONDITION);
         condition.status().set("False");
         condition.observed_generation().set(observed);
-        condition.last_transition_time().set(api::time::format(now));
+        condition.last_transition_time().set(apimachinery::time::format(now));
         condition.reason().set("InsufficientPods");
     });
 }

@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 
-use api::{
+use api::status::Status;
+use apimachinery::{
     Object,
-    status::Status,
     view::{
         View as _,
         core::v1::{Container, Pod, Service},
@@ -86,7 +86,7 @@ impl<'a> Name<'a> {
 
 /// Refuses an address that would lead to this master's own loopback or link. A node can report any address as its own.
 pub(super) fn check_address(address: IpAddr) -> Result<()> {
-    match api::names::endpoint_ip(&address.to_string()).first() {
+    match apimachinery::names::endpoint_ip(&address.to_string()).first() {
         Some(why) => Err(Status::bad_request(format!("address not allowed: {address} {why}")).into()),
         None => Ok(()),
     }

@@ -11,7 +11,7 @@ use bench::{
     faults::median_and_worst,
     table::{say, seconds},
 };
-use kontiki::chaos::{History, Place, Writer};
+use kontiki_chaos::{History, Place, Writer};
 use nix::sys::signal::Signal;
 use test_cluster::{Cluster, chaos::all_serve, cluster::TIMEOUT, offline};
 use testing::eventually_blocking;

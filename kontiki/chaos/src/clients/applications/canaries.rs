@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use api::view::{
+use apimachinery::view::{
     UnstructuredList, View as _,
     core::v1::{Namespace, Node},
 };

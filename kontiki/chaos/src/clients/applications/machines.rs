@@ -11,11 +11,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ::api::view::{
+use anyhow::{Context as _, Result, ensure};
+use apimachinery::view::{
     View as _,
     core::v1::{Pod, Service},
 };
-use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use http::Method;
 use jiff::Timestamp;
@@ -266,7 +266,8 @@ fn avoided_since(log: impl std::io::Read, since: Timestamp) -> Result<BTreeSet<S
     for line in BufReader::new(log).split(b'\n') {
         // A power cut may have torn a line.
         let Ok(LogEntry { timestamp, fields }) = serde_json::from_slice(&line?) else { continue };
-        if (fields.lossy || fields.message == node_agent::NODE_UNREACHABLE) && timestamp >= since {
+        if (fields.lossy || fields.message == node_agent_network::reachability::NODE_UNREACHABLE) && timestamp >= since
+        {
             nodes.insert(fields.node.unwrap_or_else(|| "a node".to_owned()));
         }
     }

@@ -1,6 +1,6 @@
 //! The objects of the run's applications. All pods run the demo image, so no registry is needed.
 
-use api::view::{
+use apimachinery::view::{
     Unstructured, View as _,
     apps::v1::{Deployment, StatefulSet},
 };

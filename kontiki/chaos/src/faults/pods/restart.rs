@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Context as _, Result, bail};
-use api::view::{Unstructured, View as _, apps::v1};
+use apimachinery::view::{Unstructured, View as _, apps::v1};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 

@@ -12,7 +12,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use api::quantity::Quantity;
+use apimachinery::quantity::Quantity;
 use clap::Args;
 use kontiki_access::cluster::Cluster;
 use kontiki_host::process::Process;

@@ -5,7 +5,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Result, ensure};
-use api::view::{UnstructuredList, View as _, apps::v1};
+use apimachinery::view::{UnstructuredList, View as _, apps::v1};
 use tokio::time::timeout;
 
 use super::{Driver, RECOVERY_TIMEOUT, Say};

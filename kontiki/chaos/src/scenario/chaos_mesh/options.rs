@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use api::cron::Schedule;
+use apimachinery::cron::Schedule;
 use kontiki_host::flags::duration;
 
 use super::Fields;

@@ -3,22 +3,27 @@
 //! Kubernetes validates fields that all versions share at their v1beta1 location, so those errors have paths such as
 //! `spec.validation`, and come last.
 
+use apimachinery::{
+    names,
+    object::Object,
+    validation::{Errors, Path, Value},
+    view::{
+        List, View as _,
+        admissionregistration::v1::WebhookClientConfig,
+        apiextensions::v1::{
+            CustomResourceDefinition, CustomResourceDefinitionNames, CustomResourceDefinitionSpec,
+            CustomResourceDefinitionVersion,
+        },
+    },
+};
+
 use super::naming::has_valid_ca;
-use crate::core::v1::pod_spec::check_choice;
 use crate::custom::{Definition, Version};
 use crate::groups::admissionregistration::v1::client_config;
+use crate::groups::core::v1::pod_spec::check_choice;
 use crate::groups::immutable;
 use crate::meta::shown;
-use crate::names;
-use crate::object::Object;
-use crate::validation::{Errors, Path, Value};
 use crate::validation_rules::Checker;
-use crate::view::admissionregistration::v1::WebhookClientConfig;
-use crate::view::apiextensions::v1::{
-    CustomResourceDefinition, CustomResourceDefinitionNames, CustomResourceDefinitionSpec,
-    CustomResourceDefinitionVersion,
-};
-use crate::view::{List, View as _};
 
 mod version;
 

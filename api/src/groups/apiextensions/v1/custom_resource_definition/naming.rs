@@ -2,15 +2,19 @@
 //!
 //! A CRD keeps the names that it has. It is first served when all its names are accepted.
 
+use apimachinery::{
+    object::Object,
+    value::Struct,
+    view::{
+        View as _,
+        apiextensions::v1::{
+            CustomResourceDefinition, CustomResourceDefinitionCondition, CustomResourceDefinitionConditionMut,
+        },
+    },
+};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 
 use crate::groups::certificates::v1::pem;
-use crate::object::Object;
-use crate::value::Struct;
-use crate::view::View as _;
-use crate::view::apiextensions::v1::{
-    CustomResourceDefinition, CustomResourceDefinitionCondition, CustomResourceDefinitionConditionMut,
-};
 
 /// Names that somebody else in the group has.
 struct Taken<'a> {

@@ -51,7 +51,7 @@ fn check(table: &[Case<'_>]) {
 
 #[test]
 fn mistakes_in_names_and_scope_are_told_with_their_paths() {
-    let label = &crate::names::dns1035_label("t_")[0];
+    let label = &apimachinery::names::dns1035_label("t_")[0];
     check(&[
         (&[], &[]),
         (

@@ -1,15 +1,19 @@
 //! Conversion between v2 and v1.
 
+use apimachinery::{
+    codec::json::{self, Options},
+    schema::{Type, types},
+    value::{Node, Struct},
+    view::{
+        Any, Place, View as _,
+        autoscaling::{v1, v2},
+    },
+};
 use serde_json::Value;
 
 use super::metrics::{self, Half};
 use super::{BEHAVIOR, CONDITIONS, CURRENT_METRICS, METRICS, present, set_in};
-use crate::json::{self, Options};
-use crate::schema::{Type, types};
 use crate::strategy::copy_field;
-use crate::value::{Node, Struct};
-use crate::view::autoscaling::{v1, v2};
-use crate::view::{Any, Place, View as _};
 
 pub(super) fn from_v2(stored: Struct) -> Struct {
     let stored = v2::HorizontalPodAutoscaler::of(&stored);

@@ -1,6 +1,7 @@
+use apimachinery::object::Object;
+
 use super::{BEHAVIOR, CONDITIONS, CURRENT_METRICS, KIND, METRICS, present};
 use crate::groups::kinds::testing::{created, defaulted, errors, now, update_errors, written};
-use crate::object::Object;
 
 const RICH: &str = "
 spec:

@@ -1,15 +1,20 @@
 //! HorizontalPodAutoscaler validation.
 
-use crate::core::v1::pod_spec::check_container_resource_name;
-use crate::names;
-use crate::object::Object;
-use crate::schema::split_api_version;
-use crate::validation::{Errors, Path};
-use crate::view::autoscaling::v2::{
-    ContainerResourceMetricSource, CrossVersionObjectReference, HPAScalingPolicy, HPAScalingRules,
-    HorizontalPodAutoscaler, MetricSpec, MetricTarget, ObjectMetricSource,
+use apimachinery::{
+    names,
+    object::Object,
+    schema::split_api_version,
+    validation::{Errors, Path},
+    view::{
+        Any, View as _,
+        autoscaling::v2::{
+            ContainerResourceMetricSource, CrossVersionObjectReference, HPAScalingPolicy, HPAScalingRules,
+            HorizontalPodAutoscaler, MetricSpec, MetricTarget, ObjectMetricSource,
+        },
+    },
 };
-use crate::view::{Any, View as _};
+
+use crate::groups::core::v1::pod_spec::check_container_resource_name;
 
 const PERIOD_MAX: i64 = 1800;
 const WINDOW_MAX: i64 = 3600;

@@ -1,8 +1,12 @@
 //! The TARGETS column: the current and target value of each metric.
 
-use crate::object::Object;
-use crate::view::autoscaling::v2::{HorizontalPodAutoscaler, MetricSpec, MetricStatus, ResourceMetricSource};
-use crate::view::{Any, View as _};
+use apimachinery::{
+    object::Object,
+    view::{
+        Any, View as _,
+        autoscaling::v2::{HorizontalPodAutoscaler, MetricSpec, MetricStatus, ResourceMetricSource},
+    },
+};
 
 const SHOWN: usize = 2;
 const UNKNOWN: &str = "<unknown>";

@@ -1,17 +1,20 @@
 //! Job spec validation.
 
-use super::{CONTROLLER_UID, JOB_NAME, LEGACY_CONTROLLER_UID, LEGACY_JOB_NAME, indexes};
-use crate::core::v1::{pod_spec::check_not_negative, pod_template};
-use crate::meta::shown_in_full;
-use crate::names;
-use crate::object::Object;
-use crate::selector::{self, LabelSelector};
-use crate::validation::{ErrorType, Errors, Path};
-use crate::value::Map;
-use crate::view::View as _;
-use crate::view::batch::v1::{
-    Job, JobSpec, PodFailurePolicyOnExitCodesRequirement, PodFailurePolicyRule, SuccessPolicy,
+use apimachinery::{
+    names,
+    object::Object,
+    selector::{self, LabelSelector},
+    validation::{ErrorType, Errors, Path},
+    value::Map,
+    view::{
+        View as _,
+        batch::v1::{Job, JobSpec, PodFailurePolicyOnExitCodesRequirement, PodFailurePolicyRule, SuccessPolicy},
+    },
 };
+
+use super::{CONTROLLER_UID, JOB_NAME, LEGACY_CONTROLLER_UID, LEGACY_JOB_NAME, indexes};
+use crate::groups::core::v1::{pod_spec::check_not_negative, pod_template};
+use crate::meta::shown_in_full;
 
 const MAX_PARALLELISM_INDEXED: i64 = 100_000;
 const MAX_FAILED_INDEXES: i64 = 100_000;
@@ -236,7 +239,7 @@ fn check_failure_policy(spec: JobSpec<'_>, path: &Path<'_>, errors: &mut Errors)
 
 /// The values as Go prints a list of texts.
 fn listed(values: &[&str]) -> String {
-    let quoted: Vec<String> = values.iter().map(|value| crate::validation::quoted(value)).collect();
+    let quoted: Vec<String> = values.iter().map(|value| apimachinery::validation::quoted(value)).collect();
     format!("valid values: [{}]", quoted.join(" "))
 }
 

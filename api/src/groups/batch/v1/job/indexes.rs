@@ -1,6 +1,6 @@
 //! Sets of completion indexes: `1,3-5,7`.
 
-use crate::validation::quoted;
+use apimachinery::validation::quoted;
 
 /// How many indexes there are; or why they are none.
 pub(super) fn count(text: &str, completions: i64) -> Result<i64, String> {

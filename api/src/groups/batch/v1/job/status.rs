@@ -1,11 +1,16 @@
 //! Job status validation: a terminal status must be complete, and cannot be reverted.
 
+use apimachinery::{
+    object::Object,
+    validation::{ErrorType, Errors, Path},
+    view::{
+        View as _,
+        batch::v1::{Job, UncountedTerminatedPods},
+    },
+};
+
 use super::{indexes, is_true};
-use crate::core::v1::pod_spec::check_not_negative;
-use crate::object::Object;
-use crate::validation::{ErrorType, Errors, Path};
-use crate::view::View as _;
-use crate::view::batch::v1::{Job, UncountedTerminatedPods};
+use crate::groups::core::v1::pod_spec::check_not_negative;
 
 /// Conditions that exclude each other, as upstream writes them.
 const CONTRARY: [(&str, &str, &str); 4] = [

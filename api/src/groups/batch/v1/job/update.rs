@@ -1,13 +1,18 @@
 //! Job update validation.
 
-use crate::core::v1::pod_spec::copy_node_affinity;
+use apimachinery::{
+    object::Object,
+    validation::{Errors, Path},
+    value::Struct,
+    view::{
+        View as _,
+        batch::v1::{Job, JobSpec},
+        core::v1::{PodSpec, PodSpecMut, PodTemplateSpec, PodTemplateSpecMut},
+    },
+};
+
+use crate::groups::core::v1::pod_spec::copy_node_affinity;
 use crate::meta::{check_immutable, check_unchanged};
-use crate::object::Object;
-use crate::validation::{Errors, Path};
-use crate::value::Struct;
-use crate::view::View as _;
-use crate::view::batch::v1::{Job, JobSpec};
-use crate::view::core::v1::{PodSpec, PodSpecMut, PodTemplateSpec, PodTemplateSpecMut};
 
 pub(super) fn check(new: &Object, old: &Object, errors: &mut Errors) {
     let path = Path::Root.field("spec");

@@ -1,10 +1,15 @@
 //! CSR conditions: each is set once, through its own subresource, and cannot be removed.
 
-use crate::core::v1::pod_spec::check_choice;
-use crate::object::Object;
-use crate::validation::{Errors, Path};
-use crate::view::View as _;
-use crate::view::certificates::v1::{CertificateSigningRequest, CertificateSigningRequestCondition};
+use apimachinery::{
+    object::Object,
+    validation::{Errors, Path},
+    view::{
+        View as _,
+        certificates::v1::{CertificateSigningRequest, CertificateSigningRequestCondition},
+    },
+};
+
+use crate::groups::core::v1::pod_spec::check_choice;
 
 /// What `approval` decides.
 const DECISIONS: [&str; 2] = ["Approved", "Denied"];

@@ -2,10 +2,12 @@
 
 use std::collections::HashMap;
 
-use apimachinery::facts::security::{APP_ARMOR_PREFIX, Profile};
+use apimachinery::{
+    facts::security::{APP_ARMOR_PREFIX, Profile},
+    view::core::v1::PodMut,
+};
 
-use crate::core::v1::pod_spec::each_container;
-use crate::view::core::v1::PodMut;
+use crate::groups::core::v1::pod_spec::each_container;
 
 /// A container's own field wins over its annotation, and a profile that it inherits from the pod is not repeated.
 pub(super) fn copy_annotations(pod: &mut PodMut<'_>) {
@@ -44,7 +46,7 @@ pub(super) fn copy_annotations(pod: &mut PodMut<'_>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::v1::pod::KIND;
+    use crate::groups::core::v1::pod::KIND;
     use crate::groups::kinds::testing::{advice, created, update_errors};
 
     #[test]

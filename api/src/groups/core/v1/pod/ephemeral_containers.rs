@@ -1,9 +1,10 @@
 //! `pods/ephemeralcontainers`: debug containers. They can be added to a running pod, but not changed or removed.
 
-use crate::object::Object;
-use crate::validation::{Errors, Path};
-use crate::view::View as _;
-use crate::view::core::v1::Pod;
+use apimachinery::{
+    object::Object,
+    validation::{Errors, Path},
+    view::{View as _, core::v1::Pod},
+};
 
 /// Nothing but these containers is taken from the draft.
 pub(super) fn prepare(new: &mut Object, old: &Object) {
@@ -51,9 +52,10 @@ pub(super) fn check(new: &Object, old: &Object, errors: &mut Errors) {
 
 #[cfg(test)]
 mod tests {
-    use crate::core::v1::pod::KIND;
+    use apimachinery::object::Object;
+
+    use crate::groups::core::v1::pod::KIND;
     use crate::groups::kinds::testing::defaulted;
-    use crate::object::Object;
 
     const MAIN: &str = "containers: [{name: c, image: i}]";
 

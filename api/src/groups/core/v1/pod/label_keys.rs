@@ -2,9 +2,13 @@
 //!
 //! They are merged into the label selector when the pod is created.
 
-use crate::value::{Map, Node};
-use crate::view::View as _;
-use crate::view::core::v1::{PodAffinity, PodAffinityMut, PodAffinityTerm, PodAffinityTermMut, PodMut};
+use apimachinery::{
+    value::{Map, Node},
+    view::{
+        View as _,
+        core::v1::{PodAffinity, PodAffinityMut, PodAffinityTerm, PodAffinityTermMut, PodMut},
+    },
+};
 
 pub(super) fn merge(pod: &mut PodMut<'_>) {
     let spec = pod.view().spec();

@@ -1,9 +1,14 @@
 //! Defaults of `spec.resources`. They are derived after admission, since LimitRanges and webhooks change the containers.
 
-use crate::core::v1::pod_spec::{asked_together, limited_together};
-use crate::object::Object;
-use crate::view::View as _;
-use crate::view::core::v1::{Container, Pod, PodSpec};
+use apimachinery::{
+    object::Object,
+    view::{
+        View as _,
+        core::v1::{Container, Pod, PodSpec},
+    },
+};
+
+use crate::groups::core::v1::pod_spec::{asked_together, limited_together};
 
 /// A client that does not know the field drops it from an update.
 pub(super) fn keep(new: &mut Object, old: &Object) {
@@ -55,7 +60,7 @@ fn limited_resources(spec: PodSpec<'_>) -> std::collections::BTreeSet<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::v1::pod::KIND;
+    use crate::groups::core::v1::pod::KIND;
     use crate::groups::kinds::testing::{created, defaulted, written};
 
     fn pod(pod_level: &str, first: &str, second: &str) -> String {

@@ -1,12 +1,16 @@
 //! A pod's row in `kubectl get`, including the STATUS column.
 
+use apimachinery::{
+    object::Object,
+    time,
+    view::{
+        List, View as _,
+        core::v1::{Container, ContainerStateTerminated, ContainerStatus, Pod, PodCondition},
+    },
+};
 use jiff::Timestamp;
 
-use crate::object::Object;
 use crate::table::{Cell, Row, RowCondition, or_none};
-use crate::time;
-use crate::view::core::v1::{Container, ContainerStateTerminated, ContainerStatus, Pod, PodCondition};
-use crate::view::{List, View as _};
 
 const SUCCEEDED: RowCondition = RowCondition {
     kind: "Completed",

@@ -1,10 +1,13 @@
 //! A pod's QoS class.
 
-use apimachinery::facts::resources::{Stated, qos};
-
-use crate::object::Object;
-use crate::view::core::v1::{Container, Pod, ResourceRequirements};
-use crate::view::{Any, View as _};
+use apimachinery::{
+    facts::resources::{Stated, qos},
+    object::Object,
+    view::{
+        Any, View as _,
+        core::v1::{Container, Pod, ResourceRequirements},
+    },
+};
 
 /// `Guaranteed`, `Burstable` or `BestEffort`, from the pod's own CPU and memory if it has any, and otherwise from its containers'.
 pub fn class(pod: &Object) -> &'static str {

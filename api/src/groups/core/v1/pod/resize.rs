@@ -1,10 +1,15 @@
 //! `pods/resize`: in-place changes of CPU and memory requests and limits.
 
+use apimachinery::{
+    object::Object,
+    validation::{Errors, Path},
+    view::{
+        List, ListMut, View as _,
+        core::v1::{Container, ContainerResizePolicy, Pod, PodSpec, ResourceRequirements},
+    },
+};
+
 use super::pod_level_resources;
-use crate::object::Object;
-use crate::validation::{Errors, Path};
-use crate::view::core::v1::{Container, ContainerResizePolicy, Pod, PodSpec, ResourceRequirements};
-use crate::view::{List, ListMut, View as _};
 
 const ONLY: &str = "only cpu and memory resources are mutable";
 
@@ -123,9 +128,10 @@ fn check_resources(
 
 #[cfg(test)]
 mod tests {
-    use crate::core::v1::pod::KIND;
+    use apimachinery::object::Object;
+
+    use crate::groups::core::v1::pod::KIND;
     use crate::groups::kinds::testing::{defaulted, errors};
-    use crate::object::Object;
 
     fn pod(resources: &str) -> Object {
         let mut pod =

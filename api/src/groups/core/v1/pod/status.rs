@@ -2,14 +2,19 @@
 
 use std::collections::HashSet;
 
+use apimachinery::{
+    names,
+    object::Object,
+    validation::{Errors, Path},
+    view::{
+        List, View as _,
+        core::v1::{Container, ContainerStatus, LinuxContainerUser, Pod, PodIP, ResourceStatus},
+    },
+};
+
 use super::update::check_annotations_in_status;
-use crate::core::v1::pod_spec::check_choice;
+use crate::groups::core::v1::pod_spec::check_choice;
 use crate::meta::check_ratcheted;
-use crate::names;
-use crate::object::Object;
-use crate::validation::{Errors, Path};
-use crate::view::core::v1::{Container, ContainerStatus, LinuxContainerUser, Pod, PodIP, ResourceStatus};
-use crate::view::{List, View as _};
 
 const NEGATIVE: &str = "must be a non-negative integer";
 const HEALTH_MESSAGE_MAX: usize = 1024;

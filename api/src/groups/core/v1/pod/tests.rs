@@ -348,7 +348,7 @@ fn a_gated_pod_may_be_told_to_run_on_fewer_nodes() {
 fn the_generation_follows_the_specification_alone() {
     let old = created(&KIND, SMALL);
     let mut labelled = old.clone();
-    labelled.set("metadata.labels", crate::Map::from_iter([("a", "b")]));
+    labelled.set("metadata.labels", apimachinery::Map::from_iter([("a", "b")]));
     KIND.prepare_for_update(&mut labelled, &old);
     assert_eq!(labelled.generation(), 1);
     let mut changed = old.clone();
@@ -482,10 +482,10 @@ fn a_host_name_override_is_a_short_subdomain_and_the_only_source_of_the_name() {
 #[test]
 fn only_a_pod_without_a_node_is_nominated() {
     for (node, field, value, errors) in [
-        ("''", "status.nominatedNodeName", crate::Node::from("n1"), 0),
-        ("''", "status.nominatedNodeName", crate::Node::from("No name"), 1),
-        ("n2", "status.nominatedNodeName", crate::Node::from("n1"), 1),
-        ("n2", "status.observedGeneration", crate::Node::from(-1_i64), 1),
+        ("''", "status.nominatedNodeName", apimachinery::Node::from("n1"), 0),
+        ("''", "status.nominatedNodeName", apimachinery::Node::from("No name"), 1),
+        ("n2", "status.nominatedNodeName", apimachinery::Node::from("n1"), 1),
+        ("n2", "status.observedGeneration", apimachinery::Node::from(-1_i64), 1),
     ] {
         let pod = format!("spec: {{nodeName: {node}, containers: [{{name: c, image: i}}]}}");
         let old = created(&KIND, &pod);

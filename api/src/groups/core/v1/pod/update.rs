@@ -1,16 +1,19 @@
 //! Pod update validation. Images and the active deadline may change, tolerations may be added and scheduling gates
 //! removed. While a pod is gated, its choice of nodes may be narrowed.
 
-use apimachinery::facts::{pod::MIRROR, security::APP_ARMOR_PREFIX};
+use apimachinery::{
+    facts::{pod::MIRROR, security::APP_ARMOR_PREFIX},
+    object::Object,
+    validation::{Errors, Path, Value},
+    value::Node,
+    view::{
+        View as _,
+        core::v1::{Container, ContainerMut, NodeSelectorTerm, Pod, PodSpec, PodSpecMut, Toleration},
+    },
+};
 
-use crate::core::v1::pod_spec::copy_node_affinity;
-use crate::core::v1::pod_template;
+use crate::groups::core::v1::{pod_spec::copy_node_affinity, pod_template};
 use crate::meta::{check_ratcheted, shown};
-use crate::object::Object;
-use crate::validation::{Errors, Path, Value};
-use crate::value::Node;
-use crate::view::View as _;
-use crate::view::core::v1::{Container, ContainerMut, NodeSelectorTerm, Pod, PodSpec, PodSpecMut, Toleration};
 
 const ONLY: &str = "pod updates may not change fields other than `spec.containers[*].image`,`spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing tolerations),`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
 

@@ -2,11 +2,16 @@
 
 use std::collections::BTreeSet;
 
+use apimachinery::{
+    names,
+    validation::{Errors, Path},
+    view::{
+        List, View as _,
+        core::v1::{Container, ContainerPort, PodSpec, Probe, Volume},
+    },
+};
+
 use super::{check_choice, environment, mount, probe, resources, restart, security};
-use crate::names;
-use crate::validation::{Errors, Path};
-use crate::view::core::v1::{Container, ContainerPort, PodSpec, Probe, Volume};
-use crate::view::{List, View as _};
 
 /// Which of a pod's lists a container stands in.
 #[derive(Clone, Copy, PartialEq, Eq)]

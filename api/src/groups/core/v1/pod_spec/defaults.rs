@@ -1,11 +1,14 @@
 //! `PodSpec` defaults.
 
-use crate::strategy::service_account;
-use crate::view::View as _;
-use crate::view::core::v1::{
-    Container, ContainerMut, HTTPGetActionMut, ObjectFieldSelectorMut, PodSpec, PodSpecMut, ProbeMut, VolumeMut,
-    VolumeProjectionMut,
+use apimachinery::view::{
+    View as _,
+    core::v1::{
+        Container, ContainerMut, HTTPGetActionMut, ObjectFieldSelectorMut, PodSpec, PodSpecMut, ProbeMut, VolumeMut,
+        VolumeProjectionMut,
+    },
 };
+
+use crate::strategy::service_account;
 
 /// Read by everyone, written by the owner: the mode of files made from objects.
 const FILE_MODE: i64 = 0o644;

@@ -1,13 +1,18 @@
 //! Validation of environment variables and downward API field references.
 
-use super::container::{Pod, check_no_parent};
-use crate::names;
-use crate::quantity::Quantity;
-use crate::validation::{Errors, Path};
-use crate::view::core::v1::{
-    ConfigMapKeySelector, Container, EnvVarSource, FileKeySelector, ObjectFieldSelector, ResourceFieldSelector,
+use apimachinery::{
+    names,
+    quantity::Quantity,
+    validation::{Errors, Path},
+    view::{
+        Any, View as _,
+        core::v1::{
+            ConfigMapKeySelector, Container, EnvVarSource, FileKeySelector, ObjectFieldSelector, ResourceFieldSelector,
+        },
+    },
 };
-use crate::view::{Any, View as _};
+
+use super::container::{Pod, check_no_parent};
 
 /// Fields of a pod that an environment variable can show.
 const ENV_FIELDS: [&str; 9] = [

@@ -1,15 +1,20 @@
 //! Validation of ConfigMap, Secret, downward API and projected volumes.
 
+use apimachinery::{
+    names, selector,
+    validation::{Errors, Path},
+    view::{
+        View as _,
+        core::v1::{
+            ClusterTrustBundleProjection, ConfigMapVolumeSource, DownwardAPIVolumeSource, PodCertificateProjection,
+            ProjectedVolumeSource, ServiceAccountTokenProjection,
+        },
+    },
+};
+
 use super::container::check_relative;
 use super::environment::{FILE_FIELDS, check_field, check_resource};
-use crate::certificates::v1::{pod_certificate_request, signer_name};
-use crate::validation::{Errors, Path};
-use crate::view::View as _;
-use crate::view::core::v1::{
-    ClusterTrustBundleProjection, ConfigMapVolumeSource, DownwardAPIVolumeSource, PodCertificateProjection,
-    ProjectedVolumeSource, ServiceAccountTokenProjection,
-};
-use crate::{names, selector};
+use crate::groups::certificates::v1::{pod_certificate_request, signer_name};
 
 /// The longest life of a token in seconds.
 const TOKEN_MAX: i64 = 1 << 32;

@@ -1,9 +1,12 @@
 //! Validation of volume mounts and volume devices.
 
+use apimachinery::{
+    validation::{Errors, Path},
+    view::core::v1::{Container, VolumeMount},
+};
+
 use super::container::{Pod, check_relative, goes_up};
 use super::{check_choice, check_listed};
-use crate::validation::{Errors, Path};
-use crate::view::core::v1::{Container, VolumeMount};
 
 /// Checks `volumeMounts` and `volumeDevices`.
 pub(super) fn check(container: Container<'_>, pod: &Pod<'_>, path: &Path<'_>, errors: &mut Errors) {

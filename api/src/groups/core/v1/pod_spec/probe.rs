@@ -1,10 +1,15 @@
 //! Validation of probes and lifecycle hooks.
 
+use apimachinery::{
+    names,
+    validation::{Errors, Path},
+    view::{
+        Any, View as _,
+        core::v1::{HTTPGetAction, Lifecycle, LifecycleHandler, PodSpec, Probe, SleepAction},
+    },
+};
+
 use super::{check_choice, check_listed, check_not_negative};
-use crate::names;
-use crate::validation::{Errors, Path};
-use crate::view::core::v1::{HTTPGetAction, Lifecycle, LifecycleHandler, PodSpec, Probe, SleepAction};
-use crate::view::{Any, View as _};
 
 /// Checks a probe; `name` is its field.
 pub(super) fn check(probe: Probe<'_>, name: &str, path: &Path<'_>, errors: &mut Errors) {

@@ -2,13 +2,17 @@
 
 use std::collections::HashSet;
 
-use apimachinery::facts::security::{APP_ARMOR_PREFIX, Profile, SECCOMP_OF_POD, SECCOMP_PREFIX};
+use apimachinery::{
+    facts::security::{APP_ARMOR_PREFIX, Profile, SECCOMP_OF_POD, SECCOMP_PREFIX},
+    validation::{Errors, Path, quoted},
+    view::{
+        Entries, View as _,
+        core::v1::{PodSpec, SeccompProfile},
+    },
+};
 
 use super::container::check_relative;
 use super::warnings::containers;
-use crate::validation::{Errors, Path, quoted};
-use crate::view::core::v1::{PodSpec, SeccompProfile};
-use crate::view::{Entries, View as _};
 
 /// Whether there may be an annotation to check. Most pods have none.
 fn has_any(annotations: Entries<'_, &str>) -> bool {

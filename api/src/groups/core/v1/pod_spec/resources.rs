@@ -1,13 +1,18 @@
 //! Validation of resource requests, limits and claims.
 
-use crate::core::v1::resource_name::{is_extended, is_native, is_overcommit_allowed};
+use apimachinery::{
+    names,
+    pod_resources::at_most,
+    quantity::Quantity,
+    validation::{ErrorType, Errors, Path},
+    view::{
+        Any, Entries, List, View as _,
+        core::v1::{Container, PodResourceClaim, PodSpec, ResourceClaim, ResourceRequirements},
+    },
+};
+
+use crate::groups::core::v1::resource_name::{is_extended, is_native, is_overcommit_allowed};
 use crate::meta::shown_in_full;
-use crate::names;
-use crate::pod_resources::at_most;
-use crate::quantity::Quantity;
-use crate::validation::{ErrorType, Errors, Path};
-use crate::view::core::v1::{Container, PodResourceClaim, PodSpec, ResourceClaim, ResourceRequirements};
-use crate::view::{Any, Entries, List, View as _};
 
 /// Checks the `resources` of a container; `claims` are the names of the pod's.
 pub(super) fn check(resources: ResourceRequirements<'_>, claims: &[&str], path: &Path<'_>, errors: &mut Errors) {
@@ -225,7 +230,7 @@ fn check_quantity(name: &str, text: &str, path: &Path<'_>, errors: &mut Errors) 
 
 #[cfg(test)]
 mod tests {
-    use crate::core::v1::pod::KIND;
+    use crate::groups::core::v1::pod::KIND;
     use crate::groups::kinds::testing::{created, errors};
 
     #[test]

@@ -1,9 +1,14 @@
 //! Validation of container restart policies, restart rules and resize policies.
 
+use apimachinery::{
+    validation::{Errors, Path},
+    view::{
+        List, View as _,
+        core::v1::{Container, ContainerResizePolicy, ContainerRestartRule, PodSpec},
+    },
+};
+
 use super::check_choice;
-use crate::validation::{Errors, Path};
-use crate::view::core::v1::{Container, ContainerResizePolicy, ContainerRestartRule, PodSpec};
-use crate::view::{List, View as _};
 
 const RULES_MAX: usize = 20;
 const EXIT_CODES_MAX: usize = 255;

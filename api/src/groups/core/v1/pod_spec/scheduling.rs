@@ -2,16 +2,20 @@
 
 use std::collections::HashMap;
 
-use super::check_listed;
-use crate::names;
-use crate::selector;
-use crate::validation::{Errors, Path};
-use crate::value::Struct;
-use crate::view::core::v1::{
-    Affinity, NodeAffinity, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PodAffinity, PodAffinityTerm,
-    PodSchedulingGate, PodSpec, PodSpecMut, Toleration, TopologySpreadConstraint,
+use apimachinery::{
+    names, selector,
+    validation::{Errors, Path},
+    value::Struct,
+    view::{
+        Any, List, View as _,
+        core::v1::{
+            Affinity, NodeAffinity, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PodAffinity,
+            PodAffinityTerm, PodSchedulingGate, PodSpec, PodSpecMut, Toleration, TopologySpreadConstraint,
+        },
+    },
 };
-use crate::view::{Any, List, View as _};
+
+use super::check_listed;
 
 const EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";

@@ -1,11 +1,16 @@
 //! Validation of security contexts, sysctls, host namespaces and OS-specific fields.
 
+use apimachinery::{
+    validation::{Errors, Path},
+    view::{
+        List, View as _,
+        core::v1::{Container, PodSpec, SeccompProfile, SecurityContext, Sysctl},
+    },
+};
+
 use super::container::check_relative;
 use super::{check_choice, check_listed};
 use crate::meta::shown_in_full;
-use crate::validation::{Errors, Path};
-use crate::view::core::v1::{Container, PodSpec, SeccompProfile, SecurityContext, Sysctl};
-use crate::view::{List, View as _};
 
 /// Linux counts users in 32 bits, of which one is a sign elsewhere.
 const ID_MAX: i64 = i32::MAX as i64;

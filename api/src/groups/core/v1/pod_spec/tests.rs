@@ -1,4 +1,4 @@
-use crate::core::v1::pod::KIND;
+use crate::groups::core::v1::pod::KIND;
 use crate::groups::kinds::testing::{defaulted, errors};
 
 /// A small pod with something more in its specification.

@@ -1,18 +1,23 @@
 //! Volume validation. For sources that nodes cannot mount yet, only required fields are checked.
 
+use apimachinery::{
+    names,
+    validation::{Errors, Path, quoted},
+    value::Node,
+    view::{
+        Any, List, View as _,
+        core::v1::{
+            CSIVolumeSource, ConfigMapVolumeSource, DownwardAPIVolumeSource, EmptyDirVolumeSource,
+            EphemeralVolumeSource, GitRepoVolumeSource, HostPathVolumeSource, ISCSIVolumeSource, ImageVolumeSource,
+            LocalVolumeSource, NFSVolumeSource, ProjectedVolumeSource, Volume,
+        },
+    },
+};
+
 use super::container::{check_no_parent, check_relative};
 use super::{check_choice, check_listed, files};
-use crate::core::v1::persistent_volume_claim;
+use crate::groups::core::v1::persistent_volume_claim;
 use crate::meta;
-use crate::names;
-use crate::validation::{Errors, Path, quoted};
-use crate::value::Node;
-use crate::view::core::v1::{
-    CSIVolumeSource, ConfigMapVolumeSource, DownwardAPIVolumeSource, EmptyDirVolumeSource, EphemeralVolumeSource,
-    GitRepoVolumeSource, HostPathVolumeSource, ISCSIVolumeSource, ImageVolumeSource, LocalVolumeSource,
-    NFSVolumeSource, ProjectedVolumeSource, Volume,
-};
-use crate::view::{Any, List, View as _};
 
 /// What a source must say.
 const REQUIRED: [(&str, &[&str]); 24] = [

@@ -2,14 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use apimachinery::facts::security::{APP_ARMOR_PREFIX, SECCOMP_OF_POD, SECCOMP_PREFIX};
+use apimachinery::{
+    facts::security::{APP_ARMOR_PREFIX, SECCOMP_OF_POD, SECCOMP_PREFIX},
+    names,
+    validation::{Path, quoted},
+    value::Map,
+    view::{
+        List, View as _,
+        core::v1::{Container, EnvVar, NodeAffinity, PodAffinity, PodSpec, PodTemplateSpec},
+    },
+};
 
-use crate::core::v1::persistent_volume_claim;
-use crate::names;
-use crate::validation::{Path, quoted};
-use crate::value::Map;
-use crate::view::core::v1::{Container, EnvVar, NodeAffinity, PodAffinity, PodSpec, PodTemplateSpec};
-use crate::view::{List, View as _};
+use crate::groups::core::v1::persistent_volume_claim;
 use crate::warnings::Warnings;
 
 mod files;

@@ -1,10 +1,14 @@
 //! A Service's `clusterIP`, `clusterIPs` and IP families.
 
-use crate::names;
-use crate::object::Object;
-use crate::validation::{Errors, Path};
-use crate::view::View as _;
-use crate::view::core::v1::{Service, ServiceSpec, ServiceSpecMut};
+use apimachinery::{
+    names,
+    object::Object,
+    validation::{Errors, Path},
+    view::{
+        View as _,
+        core::v1::{Service, ServiceSpec, ServiceSpecMut},
+    },
+};
 
 const FAMILIES: [&str; 2] = ["IPv4", "IPv6"];
 const POLICIES: [&str; 3] = ["PreferDualStack", "RequireDualStack", "SingleStack"];

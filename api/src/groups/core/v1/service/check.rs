@@ -2,17 +2,21 @@
 
 use std::collections::HashSet;
 
-use apimachinery::facts::service::{SOURCE_RANGES_ANNOTATION, source_ranges};
+use apimachinery::{
+    facts::service::{SOURCE_RANGES_ANNOTATION, source_ranges},
+    names,
+    object::Object,
+    validation::{Errors, Path, Value},
+    view::{
+        List, View as _,
+        core::v1::{Service, ServicePort, ServiceSpec},
+    },
+};
 
 use super::addresses::check_addresses;
 use super::{EXTERNAL, is_reached_from_outside, needs_health_check};
-use crate::core::v1::pod_spec::check_choice;
+use crate::groups::core::v1::pod_spec::check_choice;
 use crate::meta::{check_ratcheted, shown};
-use crate::names;
-use crate::object::Object;
-use crate::validation::{Errors, Path, Value};
-use crate::view::core::v1::{Service, ServicePort, ServiceSpec};
-use crate::view::{List, View as _};
 
 const TOPOLOGY_MODE: &str = "service.kubernetes.io/topology-mode";
 /// The older name of [`TOPOLOGY_MODE`].

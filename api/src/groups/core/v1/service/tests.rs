@@ -1,6 +1,7 @@
+use apimachinery::validation::Errors;
+
 use super::KIND;
 use crate::groups::kinds::testing::{created, defaulted, errors, row, update_errors};
-use crate::validation::Errors;
 
 #[test]
 fn defaults_depend_on_the_type() {

@@ -1,9 +1,14 @@
 //! Warnings for Services.
 
-use crate::object::Object;
-use crate::validation::Path;
-use crate::view::View as _;
-use crate::view::core::v1::{Service, ServiceSpec};
+use apimachinery::{
+    object::Object,
+    validation::Path,
+    view::{
+        View as _,
+        core::v1::{Service, ServiceSpec},
+    },
+};
+
 use crate::warnings::Warnings;
 
 const OLD_TOPOLOGY: &str = "service.kubernetes.io/topology-aware-hints";

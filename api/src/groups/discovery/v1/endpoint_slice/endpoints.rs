@@ -2,11 +2,16 @@
 
 use std::net::IpAddr;
 
-use crate::names;
-use crate::networking::v1::ip_address::canonical_address;
-use crate::validation::{Errors, Path};
-use crate::view::discovery::v1::{Endpoint, EndpointHints};
-use crate::view::{List, View as _};
+use apimachinery::{
+    names,
+    validation::{Errors, Path},
+    view::{
+        List, View as _,
+        discovery::v1::{Endpoint, EndpointHints},
+    },
+};
+
+use crate::groups::networking::v1::ip_address::canonical_address;
 
 const ENDPOINTS_MAX: usize = 1000;
 const ADDRESSES_MAX: usize = 100;
@@ -113,7 +118,7 @@ fn check_hints(hints: EndpointHints<'_>, path: &Path<'_>, errors: &mut Errors) {
 
 #[cfg(test)]
 mod tests {
-    use crate::discovery::v1::endpoint_slice::KIND;
+    use crate::groups::discovery::v1::endpoint_slice::KIND;
     use crate::groups::kinds::testing::{check_all, errors};
 
     #[test]

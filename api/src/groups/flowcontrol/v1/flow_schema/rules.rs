@@ -1,11 +1,15 @@
 //! Validation of a flow schema's rules: subjects and resources.
 
-use crate::names;
-use crate::validation::{Errors, Path};
-use crate::view::flowcontrol::v1::{
-    NonResourcePolicyRule, PolicyRulesWithSubjects, ResourcePolicyRule, ServiceAccountSubject, Subject,
+use apimachinery::{
+    names,
+    validation::{Errors, Path},
+    view::{
+        List, View as _,
+        flowcontrol::v1::{
+            NonResourcePolicyRule, PolicyRulesWithSubjects, ResourcePolicyRule, ServiceAccountSubject, Subject,
+        },
+    },
 };
-use crate::view::{List, View as _};
 
 /// All verbs there are, sorted.
 const VERBS: [&str; 9] = ["create", "delete", "deletecollection", "get", "list", "patch", "proxy", "update", "watch"];

@@ -1,7 +1,7 @@
 //! Cases of `apps` in all its versions, and of `extensions`.
 
 use super::{TEMPLATE, check_changes, check_defaults, check_rows, status_errors};
-use crate::apps::v1::{controller_revision, daemon_set, stateful_set};
+use crate::groups::apps::v1::{controller_revision, daemon_set, stateful_set};
 use crate::groups::kinds::testing::{check_all, created, defaulted};
 
 fn set(part: &str) -> String {
@@ -99,7 +99,7 @@ fn pods_of_stateful_sets_have_volumes_of_their_claims() {
 fn stateful_sets_hold_whole_claims_and_have_short_names() {
     let kind = &stateful_set::KIND;
     let claims = set("volumeClaimTemplates: [{metadata: {name: data}, spec: {accessModes: [ReadWriteOnce]}}]");
-    let text = crate::json::encode(&created(kind, &claims));
+    let text = apimachinery::codec::json::encode(&created(kind, &claims));
     let whole =
         r#""volumeClaimTemplates":[{"kind":"PersistentVolumeClaim","apiVersion":"v1","metadata":{"name":"data"}"#;
     assert!(String::from_utf8_lossy(&text).contains(whole));
@@ -192,8 +192,10 @@ fn controller_revisions_keep_their_data() {
 
 #[test]
 fn old_manifests_keep_their_old_defaults() {
-    use crate::apps::{v1beta1, v1beta2};
-    use crate::extensions::v1beta1 as extensions;
+    use crate::groups::{
+        apps::{v1beta1, v1beta2},
+        extensions::v1beta1 as extensions,
+    };
     let old = format!("spec: {{template: {TEMPLATE}}}");
     check_defaults(&[
         (&extensions::deployment::KIND, &old, "spec.progressDeadlineSeconds", "2147483647"),
@@ -210,7 +212,12 @@ fn old_manifests_keep_their_old_defaults() {
         (&v1beta2::daemon_set::KIND, &old, "spec.updateStrategy.type", "RollingUpdate"),
         (&v1beta2::replica_set::KIND, &old, "spec.replicas", "1"),
         (&v1beta2::stateful_set::KIND, &old, "spec.updateStrategy.rollingUpdate.partition", "0"),
-        (&crate::batch::v1beta1::cron_job::KIND, "spec: {schedule: '@hourly'}", "spec.failedJobsHistoryLimit", "1"),
+        (
+            &crate::groups::batch::v1beta1::cron_job::KIND,
+            "spec: {schedule: '@hourly'}",
+            "spec.failedJobsHistoryLimit",
+            "1",
+        ),
     ]);
     for kind in
         crate::groups::kinds::KINDS.iter().filter(|kind| kind.version.contains("beta") && kind.stored_as.is_some())

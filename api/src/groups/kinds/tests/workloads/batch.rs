@@ -1,9 +1,10 @@
 //! Cases of `batch/v1`.
 
+use apimachinery::object::Object;
+
 use super::{check_defaults, check_rows, status_errors};
-use crate::batch::v1::{cron_job, job};
+use crate::groups::batch::v1::{cron_job, job};
 use crate::groups::kinds::testing::{check_all, created};
-use crate::object::Object;
 
 fn job_of(part: &str) -> String {
     format!(
@@ -84,7 +85,11 @@ fn jobs_know_their_pods_and_change_only_where_they_run() {
         ("spec.template.metadata.labels", "controller-uid", "u"),
         ("metadata.labels", "job-name", "web"),
     ] {
-        assert_eq!(created.at(path).and_then(|map| map.get(key)).and_then(crate::Node::as_str), Some(want), "{key}");
+        assert_eq!(
+            created.at(path).and_then(|map| map.get(key)).and_then(apimachinery::Node::as_str),
+            Some(want),
+            "{key}"
+        );
     }
     for (change, value, want) in [
         ("spec.template.spec.nodeSelector.disk", "ssd", 1),

@@ -1,7 +1,7 @@
 //! Cases of `core/v1`.
 
 use super::{TEMPLATE, check_changes, check_defaults, check_rows, status_errors};
-use crate::core::v1::{
+use crate::groups::core::v1::{
     component_status, limit_range, persistent_volume, persistent_volume_claim, pod_template, replication_controller,
     resource_quota,
 };
@@ -309,6 +309,6 @@ fn replication_controllers_and_templates_have_upstreams_defaults_and_rules() {
 fn a_replication_controller_scales_by_its_plain_selector() {
     let kind = &replication_controller::KIND;
     let controller = created(kind, &format!("spec: {{template: {TEMPLATE}}}"));
-    let scale = crate::autoscaling::v1::scale::of(kind, &controller).unwrap();
+    let scale = crate::groups::autoscaling::v1::scale::of(kind, &controller).unwrap();
     assert_eq!((scale.body.i64_at("spec.replicas"), scale.str_at("status.selector")), (Some(1), "app=web"));
 }

@@ -1,9 +1,8 @@
 //! Cases of `policy/v1` and `autoscaling/v2`.
 
 use super::{check_changes, check_defaults, check_rows, status_errors};
-use crate::autoscaling::v2::horizontal_pod_autoscaler;
 use crate::groups::kinds::testing::{check_all, created};
-use crate::policy::v1::pod_disruption_budget;
+use crate::groups::{autoscaling::v2::horizontal_pod_autoscaler, policy::v1::pod_disruption_budget};
 
 #[test]
 fn disruption_budgets_have_upstreams_rules() {

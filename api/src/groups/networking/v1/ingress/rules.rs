@@ -2,12 +2,16 @@
 
 use std::net::IpAddr;
 
-use crate::groups::networking::v1::ip_address::without_zeros;
-use crate::names;
-use crate::networking::v1::ingress_class::check_reference;
-use crate::validation::{Errors, Path};
-use crate::view::networking::v1::{HTTPIngressPath, IngressBackend, IngressRule, IngressServiceBackend, IngressTLS};
-use crate::view::{List, View as _};
+use apimachinery::{
+    names,
+    validation::{Errors, Path},
+    view::{
+        List, View as _,
+        networking::v1::{HTTPIngressPath, IngressBackend, IngressRule, IngressServiceBackend, IngressTLS},
+    },
+};
+
+use crate::groups::networking::v1::{ingress_class::check_reference, ip_address::without_zeros};
 
 /// Sequences by which a path could mean another one.
 const BAD_SEQUENCES: [&str; 5] = ["//", "/./", "/../", "%2f", "%2F"];

@@ -9,8 +9,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ::api::view::{View as _, core::v1::Service};
 use anyhow::{Context as _, Result, bail, ensure};
+use apimachinery::view::{View as _, core::v1::Service};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use http::Method;

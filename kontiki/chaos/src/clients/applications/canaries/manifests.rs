@@ -1,6 +1,6 @@
 //! The canaries' objects. Each machine gets an echo pod, a writer of a local volume, and a writer of a volume that all machines share.
 
-use api::view::core::v1::Namespace;
+use apimachinery::view::core::v1::Namespace;
 use kontiki_access::cluster::Cluster;
 use serde_json::{Value, json};
 

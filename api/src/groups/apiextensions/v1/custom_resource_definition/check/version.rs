@@ -1,13 +1,14 @@
 //! Validation of one CRD version, or of the fields that all versions share.
 
+use apimachinery::{
+    structural::Structural,
+    validation::{Errors, Path},
+    view::{Any, View as _, apiextensions::v1::CustomResourceDefinitionVersion},
+};
 use serde_json::Value;
 
 use crate::custom::Version;
-use crate::structural::Structural;
-use crate::validation::{Errors, Path};
 use crate::validation_rules::Checker;
-use crate::view::apiextensions::v1::CustomResourceDefinitionVersion;
-use crate::view::{Any, View as _};
 
 const COLUMN_TYPES: [&str; 5] = ["boolean", "date", "integer", "number", "string"];
 const COLUMN_FORMATS: [&str; 8] = ["byte", "date", "date-time", "double", "float", "int32", "int64", "password"];

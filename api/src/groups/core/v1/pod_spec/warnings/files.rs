@@ -1,10 +1,15 @@
 //! Warnings for overlapping paths in one volume.
 
+use apimachinery::{
+    validation::quoted,
+    value::Struct,
+    view::{
+        Any, View as _,
+        core::v1::{ConfigMapVolumeSource, Volume},
+    },
+};
+
 use super::BEFORE_MAX;
-use crate::validation::quoted;
-use crate::value::Struct;
-use crate::view::core::v1::{ConfigMapVolumeSource, Volume};
-use crate::view::{Any, View as _};
 use crate::warnings::Warnings;
 
 /// The kind of a source, and its name if it has one.

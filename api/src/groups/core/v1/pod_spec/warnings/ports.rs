@@ -2,9 +2,12 @@
 
 use std::fmt;
 
+use apimachinery::{
+    validation::{Path, quoted},
+    view::core::v1::{ContainerPort, PodSpec},
+};
+
 use super::{BEFORE_MAX, containers};
-use crate::validation::{Path, quoted};
-use crate::view::core::v1::{ContainerPort, PodSpec};
 use crate::warnings::Warnings;
 
 struct Port<'a> {

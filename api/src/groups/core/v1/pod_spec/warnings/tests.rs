@@ -1,4 +1,4 @@
-use crate::core::v1::{pod, pod_template};
+use crate::groups::core::v1::{pod, pod_template};
 use crate::groups::kinds::testing::advice;
 
 /// A specification, and what is told of it.
