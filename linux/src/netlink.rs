@@ -68,7 +68,7 @@ fn is_interrupted(error: &rtnetlink::Error) -> bool {
 /// Opens a socket in the namespace this process stands in. The connection ends when the returned guard is dropped.
 pub fn open() -> io::Result<(Handle, AbortOnDropHandle<()>)> {
     let (connection, handle, _) = rtnetlink::new_connection()?;
-    Ok((handle, AbortOnDropHandle::new(tokio::task::spawn(connection.boxed()))))
+    Ok((handle, AbortOnDropHandle::new(tokio::task::spawn(connection.map(drop).boxed()))))
 }
 
 /// The assignments of `address` to this host's links.
@@ -82,7 +82,7 @@ pub async fn assignments(host: &Host, address: IpAddr) -> Result<Vec<AddressMess
 /// Whether the kernel refused with this error number.
 pub fn is_errno(error: &rtnetlink::Error, errno: Errno) -> bool {
     match error {
-        rtnetlink::Error::NetlinkError(message) => message.raw_code() == -(errno as i32),
+        rtnetlink::Error::NetlinkError(message) => message.code == -(errno as i32),
         _ => false,
     }
 }

@@ -86,7 +86,7 @@ impl VirtualAddress {
         attributes.push(AddressAttribute::CacheInfo(lifetimes));
         if self.address.is_ipv6() {
             // Duplicate address detection takes a second, and would find a crashed holder.
-            attributes.push(AddressAttribute::Flags(AddressFlags::Nodad | AddressFlags::Noprefixroute));
+            attributes.push(AddressAttribute::Flags(AddressFlags::NoDad | AddressFlags::NoPrefixRoute));
         }
         request.execute().await.map_err(Error::Netlink)
     }

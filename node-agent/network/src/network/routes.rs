@@ -98,7 +98,7 @@ impl Table {
                 route.header.scope == RouteScope::Link || (cidr.network().is_ipv6() && gateway.is_none() && link != 0);
             if is_link && route.header.kind == RouteType::Unicast {
                 self.links.push(cidr);
-                if !route.header.flags.contains(RouteFlags::Linkdown) {
+                if !route.header.flags.contains(RouteFlags::LinkDown) {
                     self.attached.insert(cidr);
                 }
             }
@@ -289,7 +289,7 @@ mod tests {
     async fn sync(host: &Host, wanted: &[(&str, &str)]) -> Vec<String> {
         let table = Table::read(host).await.unwrap();
         table.remove_outdated(host, &hops(wanted)).await;
-        let refused = table.add(host, &hops(wanted)).await.unwrap();
+        let refused = table.add(host, &hops(wanted)).await;
         refused.keys().map(ToString::to_string).collect()
     }
 

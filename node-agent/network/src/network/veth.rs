@@ -175,7 +175,7 @@ pub(super) fn host_prefix(address: IpAddr) -> u8 {
 /// Gives a link a single address that is usable at once.
 pub(super) async fn add_address(handle: &Handle, index: u32, address: IpAddr) -> Result<(), NetworkError> {
     let mut request = handle.address().replace_ip(index, address, host_prefix(address));
-    request.message_mut().header.flags.set(AddressHeaderFlags::Nodad, address.is_ipv6());
+    request.message_mut().header.flags.set(AddressHeaderFlags::NoDad, address.is_ipv6());
     Ok(request.execute().await?)
 }
 
