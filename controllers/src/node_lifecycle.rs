@@ -213,7 +213,6 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
             pods: &pods,
             lease: &lease,
             lease_age: context.instant.saturating_duration_since(caches.renewed(&entry)),
-            knows_heartbeats: caches.knows_heartbeats(),
             has_healthy_node: &|| has_healthy_node(context),
             now: context.now,
         };

@@ -7,9 +7,6 @@ pub const ANNOTATION: &str = "kontiki.io/fence";
 /// The pod condition by which the node says whether it enforces [`ANNOTATION`].
 pub const CONDITION: &str = "kontiki.io/FenceArmed";
 /// On a node's Lease, the `renewTime` of the last renewal by an agent that enforces [`ANNOTATION`].
-pub const LEASE_ANNOTATION: &str = "kontiki.io/fence-renew-time";
-/// The same from an agent whose renewals are [heartbeats](crate::heartbeat). A leader that knows nothing of those does not know
-/// this annotation either, and so does not rely on the fence.
 pub const HEARTBEAT_ANNOTATION: &str = "kontiki.io/fence-heartbeat-time";
 
 /// How long a fenced pod may run after the last acknowledged renewal of its node's Lease was sent.

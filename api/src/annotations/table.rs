@@ -95,7 +95,7 @@ pub(super) const WRITTEN_BY_KONTIKI: &[(&str, &str, &str)] = &[
     ("kontiki.io/disabled", "Service", "On `kubernetes`, the `--disable` list of the leading master"),
     ("kontiki.io/external-address", "Node", "Which of its external addresses its agent has set"),
     ("kontiki.io/failed-daemon-pods", "Pod", "How many pods of its DaemonSet have failed on its node in a row"),
-    ("kontiki.io/fence-heartbeat-time kontiki.io/fence-renew-time", "Lease", "The last renewal by an agent that enforces fences"),
+    ("kontiki.io/fence-heartbeat-time", "Lease", "The last renewal by an agent that enforces fences"),
     ("kontiki.io/fenced-volumes", "Node", "The volumes that it stops writing to when its fence runs out"),
     ("kontiki.io/heard-nodes kontiki.io/missed-nodes", "Lease", "The nodes that its agent [observes](../explanation/unreachable-nodes.md), and those that it has missed for 10 s"),
     ("kontiki.io/helm-image kontiki.io/helm-inputs kontiki.io/helm-release kontiki.io/helm-retry", "HelmChart, Job", "What Helm was run with, how often, and where it keeps the release"),

@@ -9,10 +9,7 @@ use apimachinery::{
     Object,
     view::{View as _, coordination::v1::Lease},
 };
-use kontiki_api::{
-    fence::{HEARTBEAT_ANNOTATION, LEASE_ANNOTATION},
-    heartbeat::NAMESPACE,
-};
+use kontiki_api::{fence::HEARTBEAT_ANNOTATION, heartbeat::NAMESPACE};
 use store::Store;
 use tokio::{sync::watch, time::sleep};
 
@@ -31,7 +28,7 @@ pub(super) fn concerns_node_leases(context: &RequestContext) -> bool {
 
 /// Whether a write says that it is a heartbeat, and changes nothing but the time of the renewal.
 pub(super) fn is_heartbeat(context: &RequestContext, options: &WriteOptions, old: &Object, new: &Object) -> bool {
-    let promises = |lease: &Object, annotation| lease.annotation(annotation).is_some_and(|time| !time.is_empty());
+    let promises = |lease: &Object| lease.annotation(HEARTBEAT_ANNOTATION).is_some_and(|time| !time.is_empty());
     let is_renewed = |lease: &Object| Lease::of(lease).spec().renew_time().is_set();
     options.heartbeat
         && !options.dry_run
@@ -39,9 +36,8 @@ pub(super) fn is_heartbeat(context: &RequestContext, options: &WriteOptions, old
         && context.fence().is_none()
         && is_renewed(old)
         && is_renewed(new)
-        // The controllers read these promises from the stored Lease. With the first, they would count from the stored renewal.
-        && !promises(old, LEASE_ANNOTATION)
-        && promises(old, HEARTBEAT_ANNOTATION) == promises(new, HEARTBEAT_ANNOTATION)
+        // The controllers read the promise to enforce fences from the stored Lease.
+        && promises(old) == promises(new)
         && without_times(old) == without_times(new)
 }
 

@@ -90,8 +90,6 @@ async fn whatever_changes_more_than_the_time_of_a_nodes_lease_is_stored_at_once(
         ("the duration", json!({"spec": {"leaseDurationSeconds": 20}})),
         ("the end of a promise to enforce fences", annotate("kontiki.io/fence-heartbeat-time", "")),
         ("its start", renewal(2)),
-        ("the promise of an agent without heartbeats", annotate("kontiki.io/fence-renew-time", &time(1))),
-        ("a renewal while that is stored", renewal(3)),
     ] {
         let before = std::mem::replace(&mut stored, version(&beat(&api, &patch).await));
         assert!(stored > before, "{what}");

@@ -193,35 +193,33 @@ async fn an_agent_learns_only_the_routes_of_other_nodes() {
         assert_eq!(node["spec"], json!({ "podCIDR": "10.244.1.0/24", "podCIDRs": ["10.244.1.0/24"] }));
         assert_eq!(node["status"], json!({ "addresses": [{ "type": "InternalIP", "address": "10.0.0.1" }] }));
     };
-    // The second is how an agent of the first release asks.
-    for header in [("kontiki-view", "routes"), ("user-agent", "kontiki-agent")] {
-        let list = api.call(request("", header)).await.expect(200);
-        assert_eq!(list["items"][0]["metadata"]["labels"]["rack"], "7");
-        is_narrow(&list["items"][1]);
-        for probing in ["labelSelector=rack%3D7", "fieldSelector=metadata.name%3Dtwo"] {
-            api.call(request(probing, header)).await.expect(403);
-        }
-        let mut table = request("", header);
-        table.headers_mut().insert("accept", "application/json;as=Table;v=v1;g=meta.k8s.io".parse().unwrap());
-        api.call(table).await.expect(403);
-
-        let version = list["metadata"]["resourceVersion"].as_str().unwrap();
-        let mut watch = api.open(request(&format!("watch=true&resourceVersion={version}"), header)).await.into_body();
-        let mut seen = async || {
-            let line = tokio::time::timeout(SOON, watch.frame()).await.unwrap().unwrap().unwrap().into_data().unwrap();
-            serde_json::from_slice::<Value>(&line).unwrap()["object"].take()
-        };
-        // Of the other Node, only a change that the view shows is sent.
-        for path in ["/api/v1/nodes/two", "/api/v1/nodes/one"] {
-            api.merge(path, &json!({ "metadata": { "labels": { "by": header.0 } } })).await.expect(200);
-        }
-        assert_eq!(seen().await["metadata"]["labels"]["by"], header.0);
-        let moved = |to: &str| json!({ "status": { "addresses": [{ "type": "InternalIP", "address": to }] } });
-        api.merge("/api/v1/nodes/two/status", &moved("10.0.0.2")).await.expect(200);
-        assert_eq!(seen().await["status"], moved("10.0.0.2")["status"]);
-        api.merge("/api/v1/nodes/two/status", &moved("10.0.0.1")).await.expect(200);
-        is_narrow(&seen().await);
+    let header = ("kontiki-view", "routes");
+    let list = api.call(request("", header)).await.expect(200);
+    assert_eq!(list["items"][0]["metadata"]["labels"]["rack"], "7");
+    is_narrow(&list["items"][1]);
+    for probing in ["labelSelector=rack%3D7", "fieldSelector=metadata.name%3Dtwo"] {
+        api.call(request(probing, header)).await.expect(403);
     }
+    let mut table = request("", header);
+    table.headers_mut().insert("accept", "application/json;as=Table;v=v1;g=meta.k8s.io".parse().unwrap());
+    api.call(table).await.expect(403);
+
+    let version = list["metadata"]["resourceVersion"].as_str().unwrap();
+    let mut watch = api.open(request(&format!("watch=true&resourceVersion={version}"), header)).await.into_body();
+    let mut seen = async || {
+        let line = tokio::time::timeout(SOON, watch.frame()).await.unwrap().unwrap().unwrap().into_data().unwrap();
+        serde_json::from_slice::<Value>(&line).unwrap()["object"].take()
+    };
+    // Of the other Node, only a change that the view shows is sent.
+    for path in ["/api/v1/nodes/two", "/api/v1/nodes/one"] {
+        api.merge(path, &json!({ "metadata": { "labels": { "by": header.0 } } })).await.expect(200);
+    }
+    assert_eq!(seen().await["metadata"]["labels"]["by"], header.0);
+    let moved = |to: &str| json!({ "status": { "addresses": [{ "type": "InternalIP", "address": to }] } });
+    api.merge("/api/v1/nodes/two/status", &moved("10.0.0.2")).await.expect(200);
+    assert_eq!(seen().await["status"], moved("10.0.0.2")["status"]);
+    api.merge("/api/v1/nodes/two/status", &moved("10.0.0.1")).await.expect(200);
+    is_narrow(&seen().await);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -156,7 +156,7 @@ fn a_lost_node_gives_up_only_a_declared_volume_and_only_after_its_fence() {
     let time = "'2026-01-01T00:00:00.000000Z'";
     let lease = format!(
         "{{apiVersion: coordination.k8s.io/v1, kind: Lease, spec: {{leaseDurationSeconds: 10, renewTime: {time}}}, \
-         metadata: {{name: n1, namespace: kube-node-lease, annotations: {{kontiki.io/fence-renew-time: {time}}}}}}}"
+         metadata: {{name: n1, namespace: kube-node-lease, annotations: {{kontiki.io/fence-heartbeat-time: {time}}}}}}}"
     );
     let lost = node("n1", "", &["conditions: [{type: Ready, status: Unknown}]", LISTED, IN_USE]);
     let declared = annotated(&lost, &format!("kontiki.io/fenced-volumes: '{NAME}'"));

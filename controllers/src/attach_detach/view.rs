@@ -51,7 +51,7 @@ impl Fence {
         let entry = context.caches.get(&LEASES, &Key::new("kube-node-lease", node.key.name.clone()))?;
         let lease: Lease = decode(&LEASES, &entry)?;
         let age = context.instant.saturating_duration_since(context.caches.renewed(&entry));
-        let wait = enforced_after(&lease, context.caches.knows_heartbeats())?;
+        let wait = enforced_after(&lease)?;
         Some(Self { remaining: wait.saturating_sub(age), lease })
     }
 }

@@ -32,15 +32,13 @@ pub(super) struct View<'a> {
     pub(super) lease: &'a Lease,
     /// How long ago this process received the node's last renewal.
     pub(super) lease_age: Duration,
-    /// Whether that counts heartbeats that are not stored.
-    pub(super) knows_heartbeats: bool,
     /// Whether another node is healthy. If none is, the pods stay and start again where they are.
     pub(super) has_healthy_node: &'a dyn Fn() -> bool,
     pub(super) now: Timestamp,
 }
 
 pub(super) fn plan(plan: &mut Plan, view: &View<'_>) {
-    let wait = enforced_after(view.lease, view.knows_heartbeats);
+    let wait = enforced_after(view.lease);
     for pod in view.pods.iter().filter(|pod| wants_fence(pod) && (wait.is_none() || !is_fenced(pod))) {
         plan.events.push(warning(&meta::reference("v1", "Pod", &pod.metadata), "FenceNotArmed", NOT_ARMED));
     }

@@ -68,15 +68,12 @@ pub(crate) fn fence_wait(lease_duration: Duration) -> Duration {
 }
 
 /// How long after this renewal the node's fenced pods are dead. `None`: the agent that made it does not enforce fences.
-///
-/// The promise of an agent that sends heartbeats is of use only to a caller that `knows_heartbeats`.
-pub(crate) fn enforced_after(lease: &Lease, knows_heartbeats: bool) -> Option<Duration> {
+pub(crate) fn enforced_after(lease: &Lease) -> Option<Duration> {
     let (spec, annotations) = (lease.spec.as_ref()?, lease.metadata.annotations.as_ref()?);
     let renewed = spec.renew_time.as_ref()?.0;
-    let promises = |name: &str| annotations.get(name).and_then(|time| time.parse::<Timestamp>().ok()) == Some(renewed);
+    let promised: Timestamp = annotations.get(fence::HEARTBEAT_ANNOTATION)?.parse().ok()?;
     let duration = Duration::from_secs(u64::try_from(spec.lease_duration_seconds?).ok()?);
-    (promises(fence::LEASE_ANNOTATION) || knows_heartbeats && promises(fence::HEARTBEAT_ANNOTATION))
-        .then(|| fence_wait(duration))
+    (promised == renewed).then(|| fence_wait(duration))
 }
 
 /// A patch that changes nothing. It fails, and ends the plan, if the store has a renewal that the cache has not seen.

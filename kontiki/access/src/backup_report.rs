@@ -44,7 +44,7 @@ pub(crate) struct Reporter {
 }
 
 impl BackupReport {
-    /// `None` if no master has reported: they are of an earlier version, or have just started.
+    /// `None` if no master has reported: they have just started.
     pub(crate) fn judge(masters: &[Reporter], key_exported: bool, now: i64) -> Option<Self> {
         masters.first()?;
         let remote = masters.iter().any(|master| master.record.remote.is_some());

@@ -8,9 +8,8 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
-use futures_util::{Stream, StreamExt as _, future::join_all, stream::FuturesUnordered};
+use futures_util::{Stream, StreamExt as _, stream::FuturesUnordered};
 use http::StatusCode;
-use k8s_openapi::apimachinery::pkg::version::Info;
 use kontiki_host::config_file;
 use kontiki_pki::{Pair, identity::Master};
 
@@ -23,7 +22,7 @@ use crate::{
     peers::Peers,
     proxy_cache,
     routes::STATUS_PATH,
-    store_report::{MemberReport, Role, StoreReport},
+    store_report::Role,
     target::Target,
 };
 
@@ -182,11 +181,8 @@ impl Connection {
         if let Some(at) = failures.iter().position(|(_, error)| is_denied(error)) {
             return Err(failures.swap_remove(at).1);
         }
-        if !failures.iter().any(|(_, error)| is_too_old(error)) {
-            let each: Vec<_> = failures.iter().map(|(address, error)| format!("{address}: {error:#}")).collect();
-            bail!("no master responds: {}", each.join("; "));
-        }
-        Ok(versions_only(access, failures.iter().map(|(address, _)| *address).collect()).await.into())
+        let each: Vec<_> = failures.iter().map(|(address, error)| format!("{address}: {error:#}")).collect();
+        bail!("no master responds: {}", each.join("; "))
     }
 }
 
@@ -233,46 +229,10 @@ pub async fn without_stragglers<K: Ord + Copy, T>(
     all
 }
 
-/// Whether the master lacks the route.
-fn is_too_old(error: &anyhow::Error) -> bool {
-    error.downcast_ref::<Refusal>().is_some_and(|refusal| refusal.code == StatusCode::NOT_FOUND)
-}
-
 /// Whether a master refused the credentials, as every other would.
 pub fn is_denied(error: &anyhow::Error) -> bool {
     let code = error.downcast_ref::<Refusal>().map(|refusal| refusal.code);
     matches!(code, Some(StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN))
-}
-
-/// The failure of one master, as text.
-pub fn describe_failure(error: &anyhow::Error) -> String {
-    match is_too_old(error) {
-        true => "too old for this; upgrade it, or run the command on that master".to_owned(),
-        false => format!("{error:#}"),
-    }
-}
-
-/// What can be known through the API if no master has the status route yet.
-async fn versions_only(access: &ApiAccess, addresses: Vec<SocketAddr>) -> StoreReport {
-    let ask = |address: SocketAddr| async move {
-        let reply = access.get_json::<Info>(address, "/version").await.ok();
-        MemberReport {
-            name: address.to_string(),
-            address: address.ip().to_string(),
-            voter: true,
-            role: if reply.is_some() { Role::Unknown } else { Role::Silent },
-            version: reply.map(|info| kontiki_version(&info.git_version).to_owned()).filter(|it| !it.is_empty()),
-            ..MemberReport::default()
-        }
-    };
-    let warning = "These masters are too old to report their roles through the API: run this command on one of them.";
-    let members = join_all(addresses.into_iter().map(ask)).await;
-    StoreReport { members, warnings: vec![warning.to_owned()], ..StoreReport::default() }
-}
-
-/// `0.1.0` of `v1.37.0+kontiki.0.1.0`; any other version as it is.
-pub fn kontiki_version(version: &str) -> &str {
-    version.split_once("+kontiki.").map_or(version, |(_, own)| own)
 }
 
 #[cfg(test)]

@@ -71,7 +71,7 @@ pub struct GroupReport {
     /// The state of the members.
     #[serde(flatten)]
     pub store: StoreReport,
-    /// Masters of 0.3.0 name none.
+    /// The sick machines and links.
     #[serde(default)]
     pub culprits: Vec<Culprit>,
 }

@@ -109,14 +109,12 @@ impl Access {
         Ok((response.into_inner(), version.unwrap_or_else(|| "-".to_owned()), flush, impaired))
     }
 
-    /// The last entry of a master's log, committed or not. A build that does not tell it has what it knows to be committed at least.
+    /// The last entry of a master's log, committed or not.
     pub async fn log_end(&self, url: &str) -> Result<Position> {
         let response = MaintenanceClient::new(self.channel(url)?).status(StatusRequest {}).await?;
-        let said = response.metadata().get(store::LOG_END).and_then(|value| value.to_str().ok()?.split_once('/'));
-        let said =
-            said.and_then(|(term, index)| Some(Position { term: term.parse().ok()?, index: index.parse().ok()? }));
-        let StatusResponse { raft_term, raft_index, .. } = *response.get_ref();
-        Ok(said.unwrap_or(Position { term: raft_term, index: raft_index }))
+        let text = response.metadata().get(store::LOG_END).and_then(|value| value.to_str().ok());
+        let (term, index) = text.and_then(|text| text.split_once('/')).context("the master names no end of its log")?;
+        Ok(Position { term: term.parse()?, index: index.parse()? })
     }
 
     /// How many members vote, and how many only learn.

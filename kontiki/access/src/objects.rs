@@ -25,7 +25,7 @@ pub struct Node {
     pub version: String,
     /// Whether it is a node of `kontiki simulate`.
     pub simulated: bool,
-    /// How other nodes reach it; `None` if its agent is too old or revoked.
+    /// How other nodes reach it; `None` if its agent has published no record, or is revoked.
     pub record: Option<Record>,
     /// What it says of its pod traffic. The text in it is not to be trusted.
     pub report: Report,

@@ -15,5 +15,5 @@ pub const SETTINGS_PATH: &str = "/kontiki/v1/settings";
 /// What the routes for the backups of volumes say on a master without `--backup-to`.
 pub const NO_BACKUP_PLACE: &str = "volume backups need a place: give every master --backup-to";
 
-/// The query that asks a master for its own state only. An older one ignores it, and reports on all.
+/// The query that asks a master for its own state only.
 pub const OWN_QUERY: &str = "own";

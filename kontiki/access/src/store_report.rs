@@ -34,7 +34,6 @@ pub struct StoreReport {
     /// What needs an administrator's attention.
     pub warnings: Vec<String>,
     /// The state of the backups, if a master reports on them.
-    #[serde(default)]
     pub backup: Option<BackupReport>,
     /// The applied index of the master that gathered this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -76,9 +75,6 @@ pub enum Role {
     /// It does not respond.
     #[default]
     Silent,
-    /// It serves the API, and is too old to report more through it.
-    #[serde(other)]
-    Unknown,
 }
 
 /// A member's own view.
@@ -112,7 +108,6 @@ impl Role {
             Self::Learner => "learner",
             Self::NoLeader => "no leader",
             Self::Silent => "silent",
-            Self::Unknown => "unknown",
         }
     }
 }
@@ -154,7 +149,6 @@ impl MemberReport {
             state.alarms.iter().any(|it| it.contains("alarm:") || *it == corrupt)
         };
         let problem = match (self.role, &self.state) {
-            (Role::Unknown, _) => "does not report its state".to_owned(),
             (_, None) => "does not respond".to_owned(),
             (Role::NoLeader, _) => "is not in contact with a quorum".to_owned(),
             (_, Some(state)) if state.lag > LAG_MAX => format!("is {} entries behind", state.lag),

@@ -213,7 +213,7 @@ pub async fn save(admin: &Admin, say: &mut dyn FnMut(&str)) -> Result<()> {
     admin.write(vec![records::put(&request, "")]).await?;
     while admin.get(&request).await?.is_some() {
         let has_reported = started.elapsed() < REPORT_TIMEOUT || report(admin).await?.is_some();
-        ensure!(has_reported, "{name} does not report on backups: upgrade it, or use `kontiki snapshot save`");
+        ensure!(has_reported, "{name} does not report on backups: read its log, or use `kontiki snapshot save`");
         ensure!(started.elapsed() < SAVE_TIMEOUT, "{name} is not done after an hour: read its log");
         sleep(POLL).await;
     }

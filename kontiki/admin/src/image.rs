@@ -82,7 +82,7 @@ fn prune(nodes: &[NodeImages], say: &mut dyn FnMut(&str)) -> Result<()> {
         match node_agent::prune_images(state) {
             Ok(bytes) => say(&format!("{name}: freed {}", mebibytes(bytes))),
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused) => {
-                failures.push(format!("the agent of {name} does not run, or is older than 0.5: start or upgrade it"));
+                failures.push(format!("the agent of {name} does not run: start it"));
             }
             Err(error) => failures.push(format!("cannot prune the images of {name}: {error}")),
         }

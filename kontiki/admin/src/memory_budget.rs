@@ -8,7 +8,7 @@ use kontiki_access::api_access::ApiAccess;
 use kontiki_preflight::Finding;
 use tokio::time::timeout;
 
-/// One report with the writers of all masters. There is none if no master responds, or all are of a release without a budget.
+/// One report with the writers of all masters. There is none if no master responds.
 pub(crate) async fn ask(access: &ApiAccess, limit: Duration) -> Option<MemoryReport> {
     let addresses = timeout(limit, access.addresses()).await.ok()?.ok()?;
     let ask = |address| timeout(limit, access.get_json::<MemoryReport>(address, MemoryReport::PATH));

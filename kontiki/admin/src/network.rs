@@ -12,10 +12,7 @@ use kontiki_access::{
     output::{OutputArgs, cell},
 };
 use kontiki_api::node_network::{CONFIG_MAP, DEFAULT_PORT, ENCRYPTION, Encryption, NAMESPACE, Setting};
-use kontiki_host::{
-    flags::long_duration,
-    text::{align, printable},
-};
+use kontiki_host::{flags::long_duration, text::align};
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -74,7 +71,6 @@ pub async fn run(args: NetworkArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     };
     if wanted == Encryption::Always && !force {
         ensure_capable(&read_nodes(&cluster).await?)?;
-        ensure_new_masters(&connection).await?;
     }
     write_setting(&cluster, ENCRYPTION, wanted.as_str()).await?;
     say(&format!("Encryption is set to {}. Waiting for the nodes.", wanted.as_str()));
@@ -146,24 +142,11 @@ pub(crate) fn absent(nodes: &[Node]) -> Option<String> {
 }
 
 fn ensure_capable(nodes: &[Node]) -> Result<()> {
-    let old = first(ready(nodes).filter(|node| node.record.is_none()).map(|node| node.name.clone()), ", ");
+    let keyless = first(ready(nodes).filter(|node| node.record.is_none()).map(|node| node.name.clone()), ", ");
     ensure!(
-        old.is_empty(),
-        "nothing was changed, because the agents of these nodes are too old to encrypt, and their pods would be cut off: \
-         {old}. Upgrade them first, or add --force"
-    );
-    Ok(())
-}
-
-/// A master of 0.1 shows its agents neither the setting nor the keys of others. Not every user may ask for the versions.
-async fn ensure_new_masters(connection: &Connection) -> Result<()> {
-    let members = connection.store_report().await.map(|report| report.store.members).unwrap_or_default();
-    let old = members.iter().filter(|member| member.version.as_ref().is_some_and(|it| it.starts_with("0.1.")));
-    let old = first(old.map(|member| printable(&member.name)), ", ");
-    ensure!(
-        old.is_empty(),
-        "nothing was changed, because these masters are too old to pass on the nodes' keys: {old}. Upgrade them first, or \
-         add --force"
+        keyless.is_empty(),
+        "nothing was changed, because these nodes have no WireGuard key, and their pods would be cut off: {keyless}. \
+         Read their agents' logs, or add --force"
     );
     Ok(())
 }
@@ -177,8 +160,8 @@ fn follows(node: &Node, wanted: Encryption) -> bool {
 
 /// What keeps a node from following, as far as it is known.
 fn problem(node: &Node) -> Option<String> {
-    let is_old = node.record.is_none();
-    node.report.problem.as_deref().map(shown).or_else(|| is_old.then(|| "its agent is too old: upgrade it".to_owned()))
+    let keyless = node.record.is_none().then(|| "it has no WireGuard key: read its agent's log".to_owned());
+    node.report.problem.as_deref().map(shown).or(keyless)
 }
 
 /// Says what is done, and fails with what is not.
@@ -322,8 +305,8 @@ mod tests {
     fn always_is_refused_while_a_ready_node_cannot_encrypt() {
         let old = |ready: bool| Node { ready, ..sample("old", &Value::Null, &Value::Null) };
         ensure_capable(&[old(false), node("a", &Value::Null)]).unwrap();
-        assert!(ensure_capable(&[old(true)]).unwrap_err().to_string().contains("cut off: old. Upgrade"));
-        assert!(outcome(&[old(true)], Encryption::Always).contains("old: its agent is too old"));
+        assert!(ensure_capable(&[old(true)]).unwrap_err().to_string().contains("cut off: old. Read"));
+        assert!(outcome(&[old(true)], Encryption::Always).contains("old: it has no WireGuard key"));
         assert!(!outcome(&[old(true)], Encryption::Auto).contains("error"));
     }
 

@@ -112,7 +112,7 @@ struct Settled {
     down: Vec<String>,
 }
 
-/// Waits until every running master uses the newest keys. Fails if a master is of a release that cannot.
+/// Waits until every running master uses the newest keys.
 async fn settle(admin: &Admin) -> Result<Settled> {
     let deadline = Instant::now() + TIMEOUT;
     loop {
@@ -121,7 +121,7 @@ async fn settle(admin: &Admin) -> Result<Settled> {
             let (name, row) = (member.name.escape_debug(), admin.get(&MasterStatus::row(member.id)).await?);
             let url = member.client_urls.first().map_or("", String::as_str);
             match row.and_then(|row| serde_json::from_slice::<MasterStatus>(&row.value).ok()) {
-                None => waiting.push(format!("master {name} cannot rotate keys: upgrade it, or remove it")),
+                None => waiting.push(format!("master {name} has not reported its keys: start it, or remove it")),
                 Some(status) if status.epoch >= admin.keys().rotation.epoch => settled.followed.push(status),
                 Some(_) if admin.access.status(url).await.is_ok_and(|status| status.leader != 0) => {
                     waiting.push(format!("master {name} has not taken the new keys: see its log"));

@@ -119,7 +119,7 @@ async fn save(args: &SaveArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
                 return Ok(());
             }
             Err(error) if connection::is_denied(&error) => return Err(error),
-            Err(error) => failures.push(format!("{name}: {}", connection::describe_failure(&error))),
+            Err(error) => failures.push(format!("{name}: {error:#}")),
         }
     }
     bail!("no master gave a snapshot: {}", failures.join("; "))

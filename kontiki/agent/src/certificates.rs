@@ -159,7 +159,7 @@ impl Certificates {
         let Err(error) = asked else { return Ok(Standing::Accepted) };
         Ok(match error.downcast_ref() {
             Some(kube::Error::Api(status)) if status.code == 401 => Standing::Revoked(status.message.clone()),
-            // A master of release ed5e685 does not have the route.
+            // A master has authenticated the node, and has failed afterwards.
             Some(kube::Error::Api(_)) => Standing::Accepted,
             _ => Standing::Unknown,
         })

@@ -247,7 +247,7 @@ async fn join(args: &AgentArgs, via: &Via, former: Option<&Node>, keys: Keys) ->
         serving_request: kontiki_pki::request_for(&serving_key)?,
         former_cert: Pair::load(&pki, "client").ok().filter(|pair| pair.key == client_key).map(|pair| pair.cert),
     };
-    let response = ask(&url, &token, request).await;
+    let response = join::client::post::<NodeResponse>(&url, NODE_PATH, &token, &request).await;
     // A first attempt that is refused leaves nothing behind.
     if !created.is_empty() && response.as_ref().is_err_and(|error| error.is::<Refused>()) {
         remove_joining_keys(&pki)?;
@@ -270,18 +270,6 @@ async fn join(args: &AgentArgs, via: &Via, former: Option<&Node>, keys: Keys) ->
     remove_joining_keys(&pki)?;
     tracing::info!(name = node.name, %address, "joined");
     Ok(node)
-}
-
-async fn ask(url: &str, token: &Token, mut request: NodeRequest) -> Result<NodeResponse> {
-    let is_unknown = |refused: &Refused| refused.reason.contains("unknown field");
-    match join::client::post(url, NODE_PATH, token, &request).await {
-        // A master of release ed5e685 neither knows the field nor needs it.
-        Err(error) if request.former_cert.is_some() && error.downcast_ref().is_some_and(is_unknown) => {
-            request.former_cert = None;
-            join::client::post(url, NODE_PATH, token, &request).await
-        }
-        response => response,
-    }
 }
 
 fn remove_joining_keys(pki: &Path) -> Result<()> {

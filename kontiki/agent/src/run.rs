@@ -113,7 +113,7 @@ pub async fn is_accepted(dir: &Path, node: &Node) -> bool {
     matches!(standing.await, Ok(Standing::Accepted))
 }
 
-/// The address ranges of the node's cluster; `None` if no master responds, or only one up to 0.4.
+/// The address ranges of the node's cluster; `None` if no master responds.
 pub async fn cluster_ranges(dir: &Path, node: &Node) -> Option<Ranges> {
     let stop = CancellationToken::new();
     let _stop_probing = stop.clone().drop_guard();

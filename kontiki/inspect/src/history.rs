@@ -86,10 +86,7 @@ pub(crate) async fn fetch(api: &Api, subject: &Subject, options: Options) -> Res
     let path = format!("{}?history={}{before}", subject.path(), options.limit + 1);
     let response = api.get(&path, JSON).await?;
     if Response::of(&response).kind() != "History" {
-        let message = format!(
-            "no history is kept for {}: it is served by another API server, or the masters need an upgrade",
-            subject.label()
-        );
+        let message = format!("no history is kept for {}: it is served by another API server", subject.label());
         return Err(Failure::new(405, "MethodNotAllowed", message));
     }
     let subject = subject.clone();

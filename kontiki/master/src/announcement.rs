@@ -62,13 +62,6 @@ async fn until_successor(store: &Store) {
 async fn unless_settled(dialer: &Arc<dyn NodeDialer>, node: Node, own: SocketAddr) -> Option<String> {
     match timeout(TIMEOUT, tell(dialer, &node, own)).await {
         Ok(Ok(StatusCode::OK | StatusCode::CONFLICT)) => None,
-        Ok(Ok(StatusCode::NOT_FOUND)) => {
-            tracing::warn!(
-                node = node.name,
-                "the agent is too old to learn this master's address: give it --master if it stays away"
-            );
-            None
-        }
         _ => Some(node.name),
     }
 }

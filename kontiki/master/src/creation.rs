@@ -21,7 +21,6 @@ use store::command::FEATURE_LEVEL;
 use crate::{
     args::{self, MasterArgs, ServerArgs},
     certificates::issue_all,
-    compat::join::refuses_feature_level,
 };
 
 /// The address ranges for a new cluster.
@@ -181,20 +180,17 @@ pub(crate) async fn ask_admission(
     token: &Token,
     replaces: Option<u64>,
 ) -> Result<MasterResponse> {
-    let request = |feature_level| MasterRequest {
+    let request = MasterRequest {
         token: token.to_string(),
         name: master.name.clone(),
         member_id: master.member_id,
         peer_url: master.url(master.ports.peer),
         client_url: master.url(master.ports.client),
         replaces,
-        feature_level,
+        feature_level: FEATURE_LEVEL,
     };
     let path = format!("{MASTER_PATH}?{FOLLOWS_ROTATIONS}");
-    match join::client::post(url, &path, token, &request(Some(FEATURE_LEVEL))).await {
-        Err(error) if refuses_feature_level(&error) => join::client::post(url, &path, token, &request(None)).await,
-        answer => answer,
-    }
+    join::client::post(url, &path, token, &request).await
 }
 
 /// Writes down what the answer makes of this master.

@@ -14,7 +14,7 @@ use axum::{
     Extension, Json, Router,
     body::Bytes,
     extract::{DefaultBodyLimit, State},
-    http::{Extensions, HeaderMap, StatusCode, Uri, header},
+    http::{Extensions, HeaderMap, StatusCode, header},
     response::{IntoResponse, Response},
     routing::post,
 };
@@ -22,7 +22,7 @@ use kontiki_host::machine;
 use kontiki_pki::{
     identity::Settings,
     join::{
-        FOLLOWS_ROTATIONS, MASTER_PATH, MasterRequest, MasterResponse, NAME_PATH, NODE_PATH, RENEWAL_PATH, TRUST_PATH,
+        MASTER_PATH, MasterRequest, MasterResponse, NAME_PATH, NODE_PATH, RENEWAL_PATH, TRUST_PATH,
         preview::{self, Preview},
         token::{Role, Token},
     },
@@ -75,8 +75,8 @@ pub(crate) fn routes(service: Arc<JoinService>) -> Router {
         .with_state(service)
 }
 
-async fn master(State(service): State<Arc<JoinService>>, uri: Uri, body: Bytes) -> Response {
-    answer(service.admit_master(&body, uri.query() == Some(FOLLOWS_ROTATIONS)).await)
+async fn master(State(service): State<Arc<JoinService>>, body: Bytes) -> Response {
+    answer(service.admit_master(&body).await)
 }
 
 async fn node(State(service): State<Arc<JoinService>>, headers: HeaderMap, body: Bytes) -> Response {
@@ -190,7 +190,7 @@ impl JoinService {
         certificate.filter(|_| is_node).ok_or_else(no_node)
     }
 
-    async fn admit_master(&self, body: &[u8], follows_rotations: bool) -> Result<MasterResponse> {
+    async fn admit_master(&self, body: &[u8]) -> Result<MasterResponse> {
         let request: MasterRequest = decode(body)?;
         machine::check_name(&request.name)?;
         // The use is taken last, because a join that the store defers is repeated.
@@ -198,13 +198,12 @@ impl JoinService {
         self.store.read_index().await?;
         token.spend(&self.store.view(), Role::Master, 1)?;
 
-        if follows_rotations {
-            // Before it is a member: one without this row is taken for a master of release ed5e685.
-            let key = MasterStatus::row(request.member_id);
-            let status = serde_json::to_vec(&MasterStatus { name: request.name.clone(), ..MasterStatus::default() })?;
-            let txn = records::txn(vec![records::unchanged(&key, None)], vec![records::put(&key, status)]);
-            self.store.txn(txn, Proposal::default()).await?;
-        }
+        // A rotation must know of the master from the moment that it is a member.
+        let key = MasterStatus::row(request.member_id);
+        let status = serde_json::to_vec(&MasterStatus { name: request.name.clone(), ..MasterStatus::default() })?;
+        let txn = records::txn(vec![records::unchanged(&key, None)], vec![records::put(&key, status)]);
+        self.store.txn(txn, Proposal::default()).await?;
+
         let members = self.members();
         let replaces = request.replaces.or(predecessor(&members, request.member_id, &request.peer_url));
         let member = Member {
@@ -217,7 +216,7 @@ impl JoinService {
         let others = members.into_iter().filter(|member| Some(member.id) != replaces && member.id != request.member_id);
         let others = others.filter_map(|member| Some((member.id, member.peer_urls.into_iter().next()?))).collect();
         let mut options = JoinOptions::default();
-        (options.replaces, options.feature_level) = (replaces, request.feature_level);
+        (options.replaces, options.feature_level) = (replaces, Some(request.feature_level));
         let added = self.store.member_join_with(member, options).await;
         added.context("the store did not accept the new member")?;
         self.use_master_token(&token).await?;

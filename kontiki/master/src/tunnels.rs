@@ -109,13 +109,6 @@ impl Tunnels {
         !has_tunnel && node.tunnel.receiver_count() > 0
     }
 
-    /// Notes a probe of an agent that opens no tunnels, such as one that was rolled back. Only the direct way can lead to it.
-    fn note_no_offer(&self, name: &str) {
-        let Some(node) = self.nodes.lock().get(name).cloned() else { return };
-        let mut known = node.known.lock();
-        known.nat = known.nat.filter(|_| node.has_tunnel());
-    }
-
     /// Runs a tunnel of the node, in place of any other, until it ends. `nat` is where it comes from, if the node is behind NAT.
     async fn hold(&self, name: &str, io: Box<dyn Socket>, nat: Option<IpAddr>) -> io::Result<()> {
         let (opener, run) = Opener::new(io).await?;

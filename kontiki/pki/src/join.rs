@@ -17,7 +17,7 @@ pub mod token;
 
 /// Where masters are admitted.
 pub const MASTER_PATH: &str = "/kontiki/v1/join/master";
-/// The query with which a joining master says that it follows rotations. Masters of release ed5e685 ignore it.
+/// The query with which a joining master asks one of 0.5.0 to record it for rotations.
 pub const FOLLOWS_ROTATIONS: &str = "rotations=true";
 /// Where nodes are admitted.
 pub const NODE_PATH: &str = "/kontiki/v1/join/node";
@@ -44,11 +44,9 @@ pub struct MasterRequest {
     /// The URL of its etcd port.
     pub client_url: String,
     /// The member that this master was before: its place is free.
-    #[serde(default)]
     pub replaces: Option<u64>,
-    /// The store's feature level of its program. Absent stands for the first; release ed5e685 refuses the field.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub feature_level: Option<u32>,
+    /// The store's feature level of its program.
+    pub feature_level: u32,
 }
 
 /// All that makes masters equal.
@@ -63,10 +61,8 @@ pub struct MasterResponse {
     /// The key that wraps the encryption keys of Secrets.
     pub master_key: [u8; 32],
     /// The others by their member id, and at which URLs members reach them.
-    #[serde(default)]
     pub members: BTreeMap<u64, String>,
     /// How far the keys above are rotated.
-    #[serde(default)]
     pub rotation: Rotation,
 }
 
@@ -94,7 +90,6 @@ pub struct NodeRequest {
     /// For the certificate that it serves logs with, PEM.
     pub serving_request: String,
     /// Its former client certificate, PEM, if that is for the same key: an expired one still shows which node this is.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub former_cert: Option<String>,
 }
 

@@ -18,7 +18,7 @@ use store::{
 
 /// Everything about keys and certificates.
 pub const CREDENTIALS: &str = "/kontiki/credentials/";
-/// A [`MasterStatus`] for each master, by member ID. A master of release ed5e685 has none.
+/// A [`MasterStatus`] for each master, by member ID.
 pub const MASTER_STATUS: &str = "/kontiki/credentials/masters/";
 /// During a CA rotation, a row for each node that has moved, with the key ID of the new cluster CA.
 pub const MOVED_NODES: &str = "/kontiki/credentials/nodes/";

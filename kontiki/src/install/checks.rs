@@ -77,7 +77,7 @@ pub(super) async fn run(plan: &mut Plan, manager: &Manager, say: &mut dyn FnMut(
     Ok(())
 }
 
-/// Refuses another range than the cluster's. A master itself lets the default pass, as it does in 0.4.
+/// Refuses another range than the cluster's. A master itself lets the default pass.
 fn check_given(config: &Config, flag: &str, actual: &str) -> Result<()> {
     let fits = |given| given == actual || agrees(given, actual) || extends(given, actual);
     ensure!(

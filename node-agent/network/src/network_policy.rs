@@ -93,10 +93,11 @@ impl NetworkPolicies {
 
     /// Enforces policies until it is dropped.
     pub fn run(&self, inputs: Inputs) -> BoxFuture<'static, ()> {
-        let (client, channel) = (self.client.clone(), self.sender.clone().zip(self.receiver.lock().take()));
+        let client = self.client.clone();
+        let receiver = self.receiver.lock().take();
         Box::pin(async move {
-            if let Some((sender, receiver)) = channel {
-                return Enforcer::new(inputs, client, sender, receiver).run().await;
+            if let Some(receiver) = receiver {
+                return Enforcer::new(inputs, client, receiver).run().await;
             }
             watches::forget_all(&*inputs.lists);
             if let Err(error) = clean_up(inputs.network.agent()).await {

@@ -34,7 +34,7 @@ pub const NODE_UNREACHABLE: &str = "a node is unreachable";
 const RETRY: Duration = Duration::from_secs(2);
 /// How often the probe namespace's link is checked while the same nodes are unreachable.
 const REPAIR: BackOff = BackOff::millis(2000, 30_000);
-/// How long a booted node waits for reports. None comes from a node whose agent is stopped, or is that of 0.2.0.
+/// How long a booted node waits for reports. None comes from a node whose agent is stopped.
 const UNHEARD_MAX: Duration = Duration::from_secs(3);
 /// After a tick that is later than this, the next ones are put off, as tokio's `Interval` does.
 const LATE: Duration = Duration::from_millis(5);

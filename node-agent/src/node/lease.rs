@@ -108,8 +108,6 @@ async fn renew(node: &Inputs, leases: &Api<Lease>, mut lease: Value) -> Result<(
             let mut editor = view::Lease::edit(&mut lease);
             let mut metadata = editor.metadata();
             metadata.name().set(name.as_str());
-            // A null means something only in a patch.
-            metadata.annotations().remove(fence::LEASE_ANNOTATION);
             metadata
                 .owner_references()
                 .push_json(json!({ "apiVersion": "v1", "kind": "Node", "name": name, "uid": uid }));
@@ -120,7 +118,7 @@ async fn renew(node: &Inputs, leases: &Api<Lease>, mut lease: Value) -> Result<(
     }
 }
 
-/// The annotation repeats `renewTime`, so it lapses when an agent of an older release renews the Lease.
+/// The annotation repeats `renewTime`, so it lapses when anybody else renews the Lease.
 fn renewal(node: &Inputs, fences: &Fences, observed: Observations) -> Value {
     let config = &node.config;
     let now = clock::now().strftime("%Y-%m-%dT%H:%M:%S.%6fZ").to_string();
@@ -129,7 +127,6 @@ fn renewal(node: &Inputs, fences: &Fences, observed: Observations) -> Value {
         "metadata": {
             "annotations": {
                 fence::HEARTBEAT_ANNOTATION: enforced,
-                fence::LEASE_ANNOTATION: null,
                 HEARD_ANNOTATION: Vec::from_iter(observed.heard).join(","),
                 MISSED_ANNOTATION: Vec::from_iter(observed.missed).join(","),
             },

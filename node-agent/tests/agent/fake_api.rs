@@ -28,7 +28,6 @@ struct State {
     unreachable: bool,
     /// The message with which every request is refused as unauthorized.
     revocation: Option<&'static str>,
-    serves_policies: bool,
     /// Objects whose changes no watch is told of.
     hidden: BTreeSet<String>,
     /// Patches that were refused for their resource version, by object.
@@ -62,11 +61,6 @@ impl FakeApi {
         self.state.lock().unwrap().revocation = cause;
     }
 
-    /// Until this is called, it refuses NetworkPolicies, as a master of the first release does.
-    pub(crate) fn serve_policies(&self) {
-        self.state.lock().unwrap().serves_policies = true;
-    }
-
     pub(crate) fn hide_changes(&self, path: &str) {
         self.state.lock().unwrap().hidden.insert(path.to_owned());
     }
@@ -83,9 +77,6 @@ impl FakeApi {
         }
         if let Some(cause) = state.revocation {
             return Some((401, cause));
-        }
-        if path.ends_with("/networkpolicies") && !state.serves_policies {
-            return Some((403, "Forbidden"));
         }
         let (path, version) = (path.trim_end_matches("/status"), body["metadata"]["resourceVersion"].as_str()?);
         if state.objects.get(path)?["metadata"]["resourceVersion"] == version {

@@ -135,7 +135,6 @@ fn a_static_pod_outlasts_a_broken_file_and_a_lost_checkpoint() {
 fn an_outdated_checkpoint_neither_revives_nor_replaces_a_container() {
     on_a_host(|| async {
         let mut host = Host::new();
-        host.api.serve_policies();
         for name in ["changed", "witness"] {
             host.create(name, json!({ "terminationGracePeriodSeconds": 1, "containers": [demo(&["serve"])] }));
             host.until(name, "ready", is_ready).await;

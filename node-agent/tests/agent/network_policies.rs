@@ -33,18 +33,14 @@ async fn has_event(host: &Host, name: &str, reason: &str) {
 #[test]
 fn an_agent_says_when_it_cannot_enforce_policies_and_keeps_pods_waiting() {
     on_a_host(|| async {
-        // The stand-in refuses policies at first, as a master of the first release does.
         let mut host = Host::new();
         let pod = json!({ "terminationGracePeriodSeconds": 1, "containers": [demo(&["serve"])] });
         host.create("early", pod.clone());
         host.until("early", "running", has_phase("Running")).await;
-        has_event(&host, NODE, "NetworkPolicyFailed").await;
 
         let ports = vec![json!({ "port": 80 }); 2000];
         host.api
             .create(POLICIES, json!({ "metadata": { "name": "huge" }, "spec": { "ingress": [{ "ports": ports }] } }));
-        host.api.serve_policies();
-        has_event(&host, NODE, "NetworkPolicyRecovered").await;
         has_event(&host, "huge", "NetworkPolicyUnusable").await;
         let name = testing::eventually(TIMEOUT, async || table().ok_or("no table")).await;
 
@@ -55,10 +51,12 @@ fn an_agent_says_when_it_cannot_enforce_policies_and_keeps_pods_waiting() {
         testing::eventually(TIMEOUT, async || if is_owned() { Ok(()) } else { Err("no owner") }).await;
         host.create("late", pod);
         has_event(&host, "late", "FailedCreatePodSandBox").await;
+        has_event(&host, NODE, "NetworkPolicyFailed").await;
         assert_eq!(host.pod("late")["status"]["phase"], "Pending");
         drop(owner.stdin.take());
         owner.wait().unwrap();
         host.until("late", "running", has_phase("Running")).await;
+        has_event(&host, NODE, "NetworkPolicyRecovered").await;
 
         host.stop().await;
         assert!(table().is_some(), "the rules outlive the agent");

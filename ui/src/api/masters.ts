@@ -5,7 +5,7 @@ import { batch, computed, signal } from "@preact/signals";
 import { repeat } from "../lib/time";
 import { ApiError, loggedOut, request } from "./http";
 
-export type Role = "leader" | "follower" | "learner" | "no-leader" | "silent" | "unknown";
+export type Role = "leader" | "follower" | "learner" | "no-leader" | "silent";
 
 export interface Member {
   id: string;

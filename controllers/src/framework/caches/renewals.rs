@@ -88,11 +88,6 @@ impl Caches {
         self.inner.first_quorum.get().copied()
     }
 
-    /// Whether [`Self::renewed`] counts heartbeats that are not stored.
-    pub(crate) fn knows_heartbeats(&self) -> bool {
-        self.options.renewals.is_some()
-    }
-
     /// When the node of a cached Lease was last heard of.
     pub(crate) fn renewed(&self, lease: &Cached) -> Instant {
         let renewals = self.options.renewals.as_ref();

@@ -100,7 +100,7 @@ fn node(name: &str, ready: &str) -> Value {
 
 fn lease(name: &str) -> Value {
     json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
-        "metadata": {"name": name, "namespace": "kube-node-lease", "annotations": {"kontiki.io/fence-renew-time": RENEWED}},
+        "metadata": {"name": name, "namespace": "kube-node-lease", "annotations": {"kontiki.io/fence-heartbeat-time": RENEWED}},
         "spec": {"renewTime": RENEWED, "leaseDurationSeconds": 10}})
 }
 
@@ -168,12 +168,7 @@ async fn an_event_says_why_a_pod_that_asks_for_a_fence_stays() {
 
 #[tokio::test(start_paused = true)]
 async fn the_fence_of_a_node_that_sends_heartbeats_counts_from_the_last_of_those() {
-    let case = |heartbeat| {
-        let mut case = Case { seconds: 600, watching: 600, heartbeat, ..Case::marked() };
-        case.lease["metadata"]["annotations"] = json!({"kontiki.io/fence-heartbeat-time": RENEWED});
-        case
-    };
+    let case = |heartbeat| Case { seconds: 600, watching: 600, heartbeat, ..Case::marked() };
     assert_eq!(case(Some(34)).plan().await, (Vec::new(), Some(Duration::from_secs(1))));
     assert_eq!(case(Some(35)).requests().await, REMOVE);
-    assert_eq!(case(None).requests().await, NOTHING, "controllers that see only what is stored do not rely on it");
 }

@@ -119,7 +119,7 @@ async fn ask(cluster: &Cluster, args: &RehearseArgs) -> Result<(String, BackupRe
     change["spec"]["namespace"] = json!(args.namespace);
     let path = format!("{all}/{name}");
     let created = cluster.create(&all, &json!(BackupRehearsal::new(&name, spec))).await;
-    created.context("cannot create a BackupRehearsal, which needs an administrator and masters of this release")?;
+    created.context("cannot create a BackupRehearsal, which needs an administrator")?;
     let object = cluster.patch(&path, &change).await?;
     Ok((path, serde_json::from_value(object)?))
 }

@@ -142,7 +142,7 @@ fn settings(check: &'static str, hosts: &[Host], wanted: &[Setting]) -> Vec<Find
     let those = |test: &dyn Fn(&Value) -> bool| -> Vec<&str> {
         hosts.iter().filter(|host| test(&host.settings)).map(|host| host.name.as_str()).collect()
     };
-    let fix = "use an admin's kubeconfig, and upgrade those that are older than 0.3.0";
+    let fix = "use an admin's kubeconfig";
     let silent = departure(check, "these do not tell their settings", &those(&Value::is_null), fix);
     let differing = wanted.iter().map(|(key, holds, fix)| {
         let names = those(&|settings| !settings.is_null() && !holds(&settings[*key]));

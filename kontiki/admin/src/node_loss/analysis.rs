@@ -52,7 +52,7 @@ fn machine_of<'a>(cluster: &'a Cluster, master: &'a MemberReport) -> &'a str {
 }
 
 fn quorum(cluster: &Cluster, machine: &str) -> Option<(Kind, String)> {
-    if cluster.masters.is_empty() || cluster.masters.iter().any(|master| master.role == Role::Unknown) {
+    if cluster.masters.is_empty() {
         return Some((Kind::Unchecked, "the quorum is not checked, since the masters did not report it".to_owned()));
     }
     let voters = || cluster.masters.iter().filter(|master| master.voter);

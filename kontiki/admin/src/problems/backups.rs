@@ -8,7 +8,7 @@ const NAME: &str = "backups";
 /// A cluster of `kontiki up` is not expected to outlive its machine.
 pub(super) fn judge(report: Option<&BackupReport>, is_local: bool) -> Vec<Finding> {
     let Some(report) = report else {
-        return vec![Finding::skipped(NAME, "no master reports on them: they are too old, or have just started")];
+        return vec![Finding::skipped(NAME, "no master reports on them: they have just started")];
     };
     let finding = |Problem { failing, message, fix }: &Problem| match failing {
         true => Finding::failed(NAME, message.clone(), fix.clone()),

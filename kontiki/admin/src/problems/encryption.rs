@@ -56,7 +56,7 @@ fn judge(setting: Result<Encryption, Finding>, nodes: &[Node]) -> Vec<Finding> {
         findings.push(Finding::failed(
             CHECK,
             format!("encryption is always, but these nodes do not enforce it: {}", listed(&clear)),
-            "upgrade the agents that `kontiki network encryption` shows as too old, and read the logs of the others",
+            "run `kontiki network encryption`, and read the logs of their agents",
         ));
     }
     or_ok(findings, CHECK, format!("{}: {}", encryption.as_str(), traffic.summary()))

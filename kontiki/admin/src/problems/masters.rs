@@ -52,9 +52,6 @@ pub(super) fn unreachable(error: &anyhow::Error) -> Finding {
 
 /// Whether a quorum may be there, and the findings that no culprit explains.
 pub(super) fn judge(store: &StoreReport, culprits: &[Culprit]) -> (bool, Vec<Finding>) {
-    if store.members.iter().any(|member| member.role == Role::Unknown) {
-        return (true, vec![Finding::skipped("quorum", "these masters are too old to report it: run this on one")]);
-    }
     let in_contact = |member: &&MemberReport| member.voter && matches!(member.role, Role::Leader | Role::Follower);
     let (voters, up) = (store.voters(), store.members.iter().filter(in_contact).count());
     let responding = store.members.iter().filter(|member| member.voter && member.role != Role::Silent).count();
@@ -234,7 +231,7 @@ async fn clock_offset(access: &ApiAccess, stream: TlsStream<TcpStream>) -> Resul
     let review: Value = serde_json::from_slice(&body.to_bytes()).unwrap_or_default();
     let time: Timestamp = match metadata(&review).creation_timestamp().as_str() {
         Some(time) => time.parse()?,
-        // Older masters tell their time only here.
+        // A refusal has the time only here.
         None => {
             let date = head.headers.get(header::DATE).context("the response has no date")?;
             jiff::fmt::rfc2822::parse(date.to_str()?)?.timestamp()

@@ -151,7 +151,8 @@ pub(super) async fn ask_agents(kube: &kube::Client, objects: &[Value], known: &[
     let mut replies = BTreeMap::from_iter(without_stragglers(requests, only_sick_remain).await);
     let views = replies.iter().filter_map(|(at, reply)| Some((&*ready[*at].name, &*reply.as_ref().ok()?.1)));
     let culprits = causes([known, &culprits(&Vec::from_iter(views))].concat());
-    let (mut agents, mut old, mut forbidden) = (Agents::default(), Vec::new(), false);
+    let mut agents = Agents::default();
+    let mut forbidden = false;
     for (at, node) in ready.into_iter().enumerate() {
         // The clock and the probes of a sick machine would only name it again.
         let is_sick = culprits.iter().any(|it| it.explains(&node.name, &node.name));
@@ -165,7 +166,6 @@ pub(super) async fn ask_agents(kube: &kube::Client, objects: &[Value], known: &[
         };
         agents.hosts.push(host(node));
         match refusal(&error) {
-            (Some(404), _) => old.push(node.name.as_str()),
             (Some(403), _) => forbidden = true,
             _ if culprits.iter().any(|it| it.involves(&node.name)) => agents.unreachable.push(node.name.clone()),
             (_, why) => {
@@ -181,10 +181,6 @@ pub(super) async fn ask_agents(kube: &kube::Client, objects: &[Value], known: &[
                 ));
             }
         }
-    }
-    if !old.is_empty() {
-        let message = format!("not tested, because their agents are too old: {}", listed(&old));
-        agents.findings.push(Finding::warning("agents", message, "upgrade Kontiki on those nodes"));
     }
     if forbidden {
         let fix = "use an admin's kubeconfig, or get the permission to get nodes/proxy";

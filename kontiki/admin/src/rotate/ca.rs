@@ -143,7 +143,7 @@ async fn unmoved_nodes(admin: &Admin, rotation: &CaRotation) -> Result<Vec<Strin
     let nodes =
         admin.range(proto::etcdserverpb::RangeRequest { keys_only: true, ..records::all(NODE_OBJECTS) }).await?;
     let unmoved = nodes.iter().map(|row| records::name_of(row, NODE_OBJECTS)).filter(|name| !moved.contains(name));
-    let advice = "start or upgrade its agent, or delete the Node";
+    let advice = "start its agent, or delete the Node";
     Ok(unmoved.map(|name| format!("node {} has old certificates: {advice}", name.escape_debug())).collect())
 }
 

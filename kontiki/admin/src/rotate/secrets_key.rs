@@ -6,20 +6,16 @@ use anyhow::{Context as _, Result, ensure};
 use apiserver::{DATA_KEYS, Reencryption};
 use futures_util::future::try_join_all;
 use kontiki_access::output::counted;
-use kontiki_pki::records::{self, MasterStatus};
+use kontiki_pki::records;
 use proto::etcdserverpb::RangeRequest;
-use tokio::time::{Instant, sleep};
 
-use super::{Admin, PAUSE, TIMEOUT, settle};
+use super::Admin;
 
 const SECRETS: &str = "/registry/secrets/";
 /// How many Secrets are read and rewritten at once.
 const PAGE: i64 = 16;
 
 pub(super) async fn rotate(admin: &Admin, say: &mut dyn FnMut(&str)) -> Result<()> {
-    // A master of release ed5e685 would go on with the old key.
-    settle(admin).await?;
-    ensure_none_is_rolled_back(admin).await?;
     let mut rows = admin.range(records::all(DATA_KEYS)).await?;
     // With two keys a rotation was interrupted, and this one completes it.
     if rows.len() < 2 {
@@ -50,45 +46,6 @@ pub(super) async fn rotate(admin: &Admin, say: &mut dyn FnMut(&str)) -> Result<(
     Ok(())
 }
 
-/// A master that was rolled back to release ed5e685 still has its status row. So each row is marked, and a running master of a later
-/// release writes its own again within a second.
-async fn ensure_none_is_rolled_back(admin: &Admin) -> Result<()> {
-    let members = admin.access.members(&admin.url(), true).await?;
-    for member in &members {
-        let key = MasterStatus::row(member.id);
-        if let Some(row) = admin.get(&key).await? {
-            let mark = records::put(&key, marked(&row.value));
-            admin.txn(records::txn(vec![records::unchanged(&key, Some(&row))], vec![mark])).await?;
-        }
-    }
-    let deadline = Instant::now() + TIMEOUT;
-    for member in &members {
-        let (key, url) = (MasterStatus::row(member.id), member.client_urls.first().map_or("", String::as_str));
-        while admin.get(&key).await?.is_some_and(|row| is_marked(&row.value))
-            && admin.access.status(url).await.is_ok_and(|status| status.leader != 0)
-        {
-            ensure!(
-                Instant::now() < deadline,
-                "master {} does not report its keys: upgrade it if it was rolled back, or remove it. Then repeat this command",
-                member.name.escape_debug()
-            );
-            sleep(PAUSE).await;
-        }
-    }
-    Ok(())
-}
-
-/// The same JSON with a trailing space, which no master writes.
-fn marked(status: &[u8]) -> Vec<u8> {
-    let mut value = status.trim_ascii_end().to_vec();
-    value.push(b' ');
-    value
-}
-
-fn is_marked(status: &[u8]) -> bool {
-    status.ends_with(b" ")
-}
-
 fn open(admin: &Admin, rows: &[store::mvccpb::KeyValue]) -> Result<Reencryption> {
     Reencryption::new(&admin.master_key, rows).context("this master.key is not the cluster's: use another master's")
 }
@@ -114,20 +71,5 @@ async fn rewrite(admin: &Admin, keys: &Reencryption) -> Result<(usize, bool)> {
             rewritten += usize::from(written);
             is_complete &= written;
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_marked_status_reads_the_same_and_differs_from_what_a_master_writes() {
-        let status = MasterStatus { name: "m1 ".to_owned(), epoch: 3, ..MasterStatus::default() };
-        let written = serde_json::to_vec(&status).unwrap();
-        let value = marked(&written);
-        assert!(is_marked(&value) && !is_marked(&written));
-        assert_eq!(marked(&value), value);
-        assert_eq!(serde_json::from_slice::<MasterStatus>(&value).unwrap(), status);
     }
 }

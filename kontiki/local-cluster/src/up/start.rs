@@ -71,7 +71,6 @@ fn spawn(cluster: &Cluster, host: &Host, role: &str, creates: bool, program: &Pa
     command.env(clock_offset::VARIABLE, cluster.clock_file(&host.name));
     // The settings of a Kontiki that is installed on this machine are not those of its local clusters.
     command.env(flags::CONFIG_VARIABLE, "/dev/null").env_remove("KONTIKI_SERVER_DIR");
-    // A variable, not a flag: `program` may be an earlier release, which does not know the flag.
     command.env("KONTIKI_DISABLE", &settings.disabled);
     if role == "server" {
         let pool = settings.load_balancer_pool.unwrap_or_else(|| cluster.load_balancer_pool());

@@ -87,10 +87,8 @@ impl JoinService {
         let signed = self
             .sign(&keys, name, [&request.client_request, &request.serving_request], vec![request.address], None)
             .await?;
-        // An agent of release ed5e685 checks its own certificates against the first CA only.
-        let signer = &keys.for_clients().cluster.cert;
         Ok(NodeResponse {
-            cluster_authority: format!("{signer}{}", keys.cluster_bundle().replace(signer, "")),
+            cluster_authority: keys.cluster_bundle(),
             client_cert: signed.client_cert,
             serving_cert: signed.serving_cert,
             cluster_domain: self.settings.cluster_domain.clone(),

@@ -66,9 +66,6 @@ impl Routes {
         let name = request.extensions().get::<Arc<UserInfo>>()?.node_name()?;
         let seen = self.service.api.client_address(request.extensions())?;
         let is_offer = request.headers().contains_key(ObservedAddress::OFFER);
-        if !is_offer {
-            self.tunnels.note_no_offer(name);
-        }
         let wants_tunnel = is_offer && self.tunnels.note_offer(name, seen);
         Some(ObservedAddress {
             seen,

@@ -95,21 +95,6 @@ async fn a_node_behind_nat_is_never_dialed_and_its_newest_tunnel_counts() {
 }
 
 #[tokio::test]
-async fn an_agent_that_was_rolled_back_is_dialed_again() {
-    let cluster = Cluster::start().await;
-    let node = cluster.open(cluster.agent("w1", "tunnel"), Some(LOOPBACK)).await;
-    cluster.tunnels.note_no_offer("w1");
-    assert!(cluster.tunnels.is_behind_nat("w1"), "it still has a tunnel");
-    node.abort();
-    let mut tunnel = cluster.tunnels.node("w1").tunnel.subscribe();
-    assert!(timeout(DEADLINE, tunnel.wait_for(Option::is_none)).await.unwrap().is_ok());
-    cluster.tunnels.note_no_offer("w1");
-    let agent = async { cluster.agent("w1", "direct")(Box::new(cluster.port.accept().await.unwrap().0)).await };
-    let (said, ()) = timeout(DEADLINE, async { tokio::join!(cluster.call("w1"), agent) }).await.unwrap();
-    assert_eq!(said.unwrap(), "direct");
-}
-
-#[tokio::test]
 async fn a_tunnel_must_lead_to_the_certificate_of_its_node() {
     let cluster = Cluster::start().await;
     let _node = cluster.open(cluster.agent("w2", "other"), Some(LOOPBACK)).await;

@@ -31,7 +31,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 const START_MAX: Duration = Duration::from_secs(30);
 /// From one start to the next. Only a process that fails at once has to wait.
 const START_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a new process waits for `coredns-custom`, which a master of an earlier release refuses to show.
+/// How long a new process waits for `coredns-custom`, which no master may be there to show.
 const CUSTOM_MAX: Duration = Duration::from_secs(3);
 /// In the run directory.
 const LOG: &str = "dns.log";

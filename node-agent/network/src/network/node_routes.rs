@@ -55,7 +55,7 @@ pub struct Inputs {
 }
 
 /// Where the Nodes come from. A node may not list them, but it may ask for this view: its own Node, and the pod CIDRs, internal
-/// addresses and records of the others. A master of an older release ignores the header and sends whole Nodes.
+/// addresses and records of the others.
 pub fn source(client: kube::Client) -> HttpSource {
     let service = tower::service_fn(move |mut request: Request<kube::client::Body>| {
         request.headers_mut().insert("kontiki-view", HeaderValue::from_static("routes"));

@@ -41,20 +41,12 @@ pub fn run(network: Arc<PodNetwork>, client: kube::Client, lists: &dyn Lists) ->
     })
 }
 
-/// Masters of version 0.1 let a node read only the object `kubernetes`.
 async fn read_when_needed(network: &PodNetwork, client: &kube::Client) -> SourceEvent {
     let read = async || -> Result<Vec<_>, Box<dyn std::error::Error + Send + Sync>> {
-        let get = async |path: String| -> Result<_, Box<dyn std::error::Error + Send + Sync>> {
-            Ok(client.request_text(http::Request::get(path).body(Vec::new())?).await?)
-        };
-        let texts = match get(SERVICE_CIDRS.path("")).await {
-            Ok(list) => {
-                let list: k8s_openapi::List<ServiceCIDR> = serde_json::from_str(&list)?;
-                list.items.iter().map(serde_json::to_string).collect::<Result<_, _>>()?
-            }
-            Err(_) => vec![get(format!("{}/kubernetes", SERVICE_CIDRS.path(""))).await?],
-        };
-        texts.iter().map(|text| Ok(Arc::new(wire::stored_object(text)?))).collect()
+        let request = http::Request::get(SERVICE_CIDRS.path("")).body(Vec::new())?;
+        let text = client.request_text(request).await?;
+        let list: k8s_openapi::List<ServiceCIDR> = serde_json::from_str(&text)?;
+        list.items.iter().map(|item| Ok(Arc::new(wire::stored_object(&serde_json::to_string(item)?)?))).collect()
     };
     loop {
         network.lacks_default_route.subscribe().wait_for(|is_needed| *is_needed).await.ok();

@@ -1,6 +1,5 @@
 //! The task that follows the API, loads the rules, and tells pod workers when a pod may start.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use client::changes::Change;
@@ -40,11 +39,6 @@ pub(super) enum Input {
     Namespaces(Change<(String, Labels)>),
     Peers(Change<Peer>),
     OwnPods(Change<OwnPod>),
-    /// How a master responded to a list or a watch.
-    Access {
-        plural: String,
-        is_refused: bool,
-    },
     Admit(OwnPod, Waiter),
     Detached(String),
 }
@@ -75,8 +69,6 @@ pub(super) struct Enforcer {
     peer_watch: Option<PeerWatch>,
     /// When to drop the lists of an earlier agent that this one has not come to follow.
     forget_at: Option<Instant>,
-    /// The resources that the master refuses to list or watch.
-    refused: BTreeSet<String>,
     /// Whether the table is still the one that an earlier agent left.
     has_inherited_table: bool,
     /// Why the last load failed.
@@ -87,13 +79,8 @@ pub(super) struct Enforcer {
 }
 
 impl Enforcer {
-    pub(super) fn new(
-        node: Inputs,
-        client: kube::Client,
-        sender: mpsc::Sender<Input>,
-        receiver: mpsc::Receiver<Input>,
-    ) -> Self {
-        let watches = Watches::new(client, sender, node.lists.clone());
+    pub(super) fn new(node: Inputs, client: kube::Client, receiver: mpsc::Receiver<Input>) -> Self {
+        let watches = Watches::new(client, node.lists.clone());
         let kernel = Kernel::new(node.network.agent());
         Self {
             inputs: stream::select_all([ReceiverStream::new(receiver).boxed(), watches.policies()]),
@@ -106,7 +93,6 @@ impl Enforcer {
             watches_namespaces: false,
             peer_watch: None,
             forget_at: Some(Instant::now() + PEERS_LINGER),
-            refused: BTreeSet::new(),
             failure: None,
             reported: None,
             figures: Figures::default(),
@@ -162,8 +148,6 @@ impl Enforcer {
                 self.knows_own_pods = true;
             }
             Input::OwnPods(Change::Applied(pod) | Change::Deleted(pod)) => self.take_own(pod),
-            Input::Access { plural, is_refused: true } => self.refused.extend([plural]),
-            Input::Access { plural, is_refused: false } => self.refused.retain(|refused| *refused != plural),
             Input::Admit(pod, waiter) => {
                 self.take_own(pod);
                 self.waiters.push(waiter);
@@ -205,7 +189,6 @@ impl Enforcer {
                 watch.handle.abort();
                 self.watches.forget_peers();
                 self.peer_watch = None;
-                self.refused.remove("pods");
                 self.state.forget_peers();
             }
             (Some(_) | None, false) => {}
@@ -252,14 +235,9 @@ impl Enforcer {
     /// Whether the pod may start; `None` while that is not known.
     fn verdict(&self, waiter: &Waiter) -> Option<Result<Admitted, String>> {
         let state = &self.state;
-        match &waiter.snapshot {
-            Some(snapshot) if !state.has_reached(snapshot) => return None,
-            // Masters of a release without enforcement. Pods start as they did in that release, unless this node has seen policies.
-            None if !state.knows_policies() => {
-                let refusal = self.refusal()?;
-                return Some(if self.has_inherited_table { Err(refusal) } else { Ok(Admitted::default()) });
-            }
-            Some(_) | None => {}
+        let is_current = waiter.snapshot.as_ref().map_or(state.knows_policies(), |it| state.has_reached(it));
+        if !is_current {
+            return None;
         }
         if !state.has_policies() {
             return Some(Ok(Admitted::default()));
@@ -273,11 +251,6 @@ impl Enforcer {
         (state.knows_namespaces() && is_loaded && !lacks_peers).then_some(Ok(Admitted { is_peer }))
     }
 
-    fn refusal(&self) -> Option<String> {
-        let plural = self.refused.first()?;
-        Some(format!("the master does not let this node read {plural}: upgrade all masters to this node's release"))
-    }
-
     fn report_unusable(&self, policy: &Policy) {
         let Some(problem) = &policy.problem else { return };
         let about = about::<NetworkPolicy>(&policy.namespace, &policy.name, Some(policy.uid.clone()));
@@ -288,7 +261,7 @@ impl Enforcer {
 
     /// Publishes the metrics, and records an Event on the Node when a problem begins, changes or ends.
     fn report(&mut self) {
-        let problem = self.failure.clone().or_else(|| self.refusal());
+        let problem = self.failure.clone();
         metrics::publish(Figures { is_failing: problem.is_some(), ..self.figures });
         if problem == self.reported {
             return;

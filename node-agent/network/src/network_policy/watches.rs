@@ -12,10 +12,9 @@ use client::changes::Change;
 use client::{HttpSource, Resource, Selection, Source, SourceEvent, decode};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
-use http::{HeaderValue, Request, StatusCode, header};
+use http::{HeaderValue, Request, header};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use serde::Deserialize;
-use tokio::sync::mpsc;
 
 use super::enforcer::Input;
 use super::peer::{Labels, Peer};
@@ -75,13 +74,12 @@ pub(super) fn forget_all(lists: &dyn Lists) {
 /// Starts the watches.
 pub(super) struct Watches {
     client: kube::Client,
-    inputs: mpsc::Sender<Input>,
     lists: Arc<dyn Lists>,
 }
 
 impl Watches {
-    pub(super) fn new(client: kube::Client, inputs: mpsc::Sender<Input>, lists: Arc<dyn Lists>) -> Self {
-        Self { client, inputs, lists }
+    pub(super) fn new(client: kube::Client, lists: Arc<dyn Lists>) -> Self {
+        Self { client, lists }
     }
 
     pub(super) fn forget_namespaces(&self) {
@@ -104,20 +102,12 @@ impl Watches {
         self.follow(PODS, |event| change(event, peer).map(|(change, _)| Input::Peers(change)))
     }
 
-    /// A source retries in silence, so its requests are observed here: a master of an older release refuses them.
     fn follow(&self, resource: Resource, input: fn(SourceEvent) -> Option<Input>) -> BoxStream<'static, Input> {
-        let (client, inputs, plural) = (self.client.clone(), self.inputs.clone(), resource.plural.to_string());
+        let client = self.client.clone();
         let service = tower::service_fn(move |mut request: Request<kube::client::Body>| {
             request.headers_mut().insert("kontiki-view", HeaderValue::from_static("policy"));
-            let (client, inputs, plural) = (client.clone(), inputs.clone(), plural.clone());
-            async move {
-                let response = client.send(request).await?;
-                let is_refused = matches!(response.status(), StatusCode::FORBIDDEN | StatusCode::NOT_FOUND);
-                if is_refused || response.status().is_success() {
-                    inputs.send(Input::Access { plural, is_refused }).await.ok();
-                }
-                Ok::<_, kube::Error>(response)
-            }
+            let client = client.clone();
+            async move { client.send(request).await }
         });
         let source = HttpSource::new(kube::Client::new(service, "default"));
         let events = self.lists.record(&resource.plural, source.list_and_watch(Selection::all(resource.clone())));

@@ -94,7 +94,7 @@ impl Worker {
         }
     }
 
-    /// Masters of an older release accept any value.
+    /// An earlier release may have stored any value.
     fn wants_fence(&mut self, pod: &Pod) -> bool {
         let Some(value) = pod.metadata.annotations.as_ref().and_then(|all| all.get(ANNOTATION)) else { return false };
         let wanted = fence::parse(value);

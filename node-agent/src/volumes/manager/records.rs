@@ -12,7 +12,7 @@ use crate::volumes::kubelet_dir::create_private;
 use crate::volumes::plugin::{VolumeSpec, sha256};
 
 pub(super) const VERSION: u32 = 1;
-/// Marks the publications of [`with_reservations`].
+/// Marks the placeholders among the publications that agents from 0.2.0 to 0.5.0 have stored.
 const RESERVED: &str = "-";
 
 /// By staging directory.
@@ -79,27 +79,13 @@ fn path_of(directory: &Path, staging: &str) -> PathBuf {
     directory.join(format!("{}.json", sha256(staging)))
 }
 
-/// An agent of 0.1.1 would mount the volume again at `TARGET/mount`, where the pod may have put a symbolic link. It refuses a target
-/// that is recorded for another volume.
-fn with_reservations(record: &Record) -> Record {
-    let mut stored = record.clone();
-    for (target, publication) in &record.publications {
-        if target.starts_with("pods/") && target.split('/').count() == 5 {
-            let mut reserved = publication.clone();
-            reserved.spec.inline_in = Some(RESERVED.to_owned());
-            stored.publications.insert(format!("{target}/mount"), reserved);
-        }
-    }
-    stored
-}
-
 pub(super) fn save(directory: &Path, record: &Record) -> io::Result<()> {
     if !directory.exists() {
         create_private(directory)?;
         File::open(directory.parent().unwrap_or(directory))?.sync_all()?;
     }
     let path = path_of(directory, &record.staging);
-    files::write_durably(&path, &path.with_extension("tmp"), &serde_json::to_vec(&with_reservations(record))?)
+    files::write_durably(&path, &path.with_extension("tmp"), &serde_json::to_vec(record)?)
 }
 
 /// Not synced: a record that comes back after a power loss only repeats calls.

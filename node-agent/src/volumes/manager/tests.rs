@@ -215,17 +215,18 @@ async fn a_driver_may_turn_down_the_undoing_only_of_what_it_has_turned_down() {
 }
 
 #[test]
-fn a_target_without_the_mount_level_is_reserved_against_an_agent_of_0_1_1() {
+fn a_stored_placeholder_is_no_publication() {
     let dir = tempfile::tempdir().unwrap();
     let publication = json!({"podUid": "u", "spec": spec("v", "ReadWriteMany"), "readOnly": false});
-    let publications = json!({"pods/u/volumes/kubernetes.io~nfs/v": publication});
+    let reserved = VolumeSpec { inline_in: Some("-".to_owned()), ..spec("v", "ReadWriteMany") };
+    let placeholder = json!({"podUid": "u", "spec": reserved, "readOnly": false});
+    let publications = json!({"target": publication, "target/mount": placeholder});
     let record =
         json!({"version": 1, "plugin": "p", "staging": "s", "spec": publication["spec"], "publications": publications});
-    let record = serde_json::from_value(record).unwrap();
-    records::save(dir.path(), &record).unwrap();
-    let file = std::fs::read_dir(dir.path()).unwrap().next().unwrap().unwrap().path();
-    assert!(std::fs::read_to_string(file).unwrap().contains("kubernetes.io~nfs/v/mount"));
-    assert_eq!(records::load(dir.path()).unwrap()["s"], record);
+    records::save(dir.path(), &serde_json::from_value(record).unwrap()).unwrap();
+
+    let loaded = records::load(dir.path()).unwrap();
+    assert_eq!(Vec::from_iter(loaded["s"].publications.keys()), ["target"]);
 }
 
 #[tokio::test]

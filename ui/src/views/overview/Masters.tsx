@@ -22,7 +22,6 @@ const ROLES: Record<Role, [Tone, string]> = {
   learner: ["busy", "Learner"],
   "no-leader": ["warn", "No leader"],
   silent: ["bad", "Not responding"],
-  unknown: ["idle", "Unknown"],
 };
 
 /** The member's roles since the page was opened, for at most two minutes. */

@@ -1,8 +1,8 @@
 //! The routes view: what an agent learns of other Nodes, which it may not read.
 //!
 //! The pod network needs each node's pod CIDRs, internal addresses, network record and age, and the verdict that it is lost. An agent that lists or watches Nodes with
-//! the header `Kontiki-View: routes` gets its own Node whole, and only those fields of the others. Agents of the first release send no
-//! such header, and get the view by their User-Agent. Neither is a credential: the view is open to every node.
+//! the header `Kontiki-View: routes` gets its own Node whole, and only those fields of the others. The header is no credential:
+//! the view is open to every node.
 
 use kontiki_api::node_network::agent_addresses;
 use serde::{Deserialize, Serialize};

@@ -19,7 +19,7 @@ use crate::{
 pub(crate) fn is_requested(user: &UserInfo, info: &RequestInfo, headers: &HeaderMap) -> bool {
     let has = |name: &str, value: &str| headers.get(name).is_some_and(|own| own == value);
     let is_named = || match info.resource() {
-        "nodes" => has("kontiki-view", "routes") || has("user-agent", "kontiki-agent"),
+        "nodes" => has("kontiki-view", "routes"),
         "pods" | "namespaces" => has("kontiki-view", "policy"),
         _ => false,
     };

@@ -170,8 +170,7 @@ fn fix(plan: &Plan, peer: &Member, slot: u8) -> String {
 
 fn advice(plan: &Plan, peer: &Member, has_direct_path: bool, fix: &str) -> String {
     if (0..2).all(|slot| peer.key(slot).is_none()) {
-        return "that node has no WireGuard key: start or upgrade its agent, or let it join again if it was revoked"
-            .to_owned();
+        return "that node has no WireGuard key: start its agent, or let it join again if it was revoked".to_owned();
     }
     if has_direct_path {
         return format!("no response through WireGuard; if that node is up and reports no fault of its own, {fix}");

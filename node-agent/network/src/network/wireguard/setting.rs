@@ -14,7 +14,7 @@ const RANGES_TRIES: usize = 6;
 const TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY: Duration = Duration::from_millis(500);
 
-/// `None` for one that is not valid, which only a master of an earlier release accepts.
+/// `None` for one that is not valid, which only an earlier release can have stored.
 fn read(map: &ConfigMap) -> Option<Setting> {
     let entries = map.data.iter().flatten().map(|(key, value)| (key.as_str(), value.as_str()));
     Setting::parse(entries).inspect_err(|error| tracing::warn!(error, "ignoring the ConfigMap {CONFIG_MAP}")).ok()
@@ -28,8 +28,6 @@ pub(in crate::network) async fn first_setting(client: &kube::Client, saved: Opti
             (Ok(Ok(None)), _) => return Setting::default(),
             (Ok(Ok(Some(map))), _) => return read(&map).or(saved).unwrap_or_default(),
             (_, Some(saved)) => return saved,
-            // A master of an earlier release.
-            (Ok(Err(kube::Error::Api(status))), None) if status.code == 403 => return Setting::default(),
             (_, None) => sleep(RETRY).await,
         }
     }
