@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, anyhow};
 use clap::Args;
 use kontiki_access::{
     backup_report::BackupReport,
-    connection::{Connection, TargetArgs, is_denied, kontiki_version},
+    connection::{Connection, TargetArgs, is_denied},
     culprits::GroupReport,
     objects,
     output::Output,
@@ -15,6 +15,7 @@ use kontiki_access::{
 };
 use kontiki_host::{
     flags::long_duration,
+    release,
     text::{align, printable},
 };
 use kontiki_upgrade::summary::Verdict;
@@ -246,7 +247,7 @@ fn count_pods(nodes: Vec<objects::Node>, all_pods: &[objects::Pod]) -> Workload 
     }
     let row = |node: objects::Node| {
         let (running_pods, pods) = counts.get(node.name.as_str()).copied().unwrap_or_default();
-        let version = kontiki_version(&node.version).to_owned();
+        let version = release::of(&node.version).to_owned();
         NodeRow {
             name: node.name,
             ready: node.ready,

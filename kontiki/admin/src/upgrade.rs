@@ -15,8 +15,9 @@ use kontiki_access::{
     output::OutputArgs,
     store_report::MemberReport,
 };
-use kontiki_host::{flags::long_duration, text::printable};
+use kontiki_host::{flags::long_duration, release, text::printable};
 use kontiki_upgrade::{
+    old_masters,
     plan::Phase,
     protocol::{Digest, Request, Settings},
     summary::Summary,
@@ -30,9 +31,6 @@ use crate::cluster::into_items;
 mod masters;
 mod package;
 mod progress;
-
-/// The agents of these releases take no orders.
-const TOO_OLD: [&str; 2] = ["0.1.0", "0.1.1"];
 
 /// Flags of `kontiki upgrade`.
 #[derive(Args, Clone, Debug)]
@@ -143,6 +141,8 @@ async fn start(
     access: &ApiAccess,
     say: &mut dyn FnMut(&str),
 ) -> Result<()> {
+    old_masters::refuse(access).await?;
+
     let mut settings = Settings {
         binaries: binaries.iter().map(|binary| (binary.architecture.to_owned(), binary.digest.clone())).collect(),
         skipped: BTreeSet::new(),
@@ -198,13 +198,13 @@ fn skipped_nodes(
         let architecture = printable(node.status().node_info().architecture());
         let is_ready = node.status().conditions().iter().any(|it| it.type_() == "Ready" && it.status() == "True");
         let problem = match runtime.strip_prefix("kontiki://") {
+            Some(version) if is_ready && release::is_unsupported(version) => {
+                bail!("node {name} runs {version}, so nothing was changed: {}", release::upgrade_path())
+            }
             _ if skipped.contains(&name) => continue,
             None => {
                 foreign += usize::from(skipped.insert(name));
                 continue;
-            }
-            Some(version) if TOO_OLD.contains(&version) => {
-                format!("runs {version}, which is too old for this: upgrade it by hand")
             }
             Some(_) if !settings.binaries.contains_key(&architecture) => {
                 format!("needs a package for {architecture}: name one")
@@ -237,13 +237,14 @@ mod tests {
             let nodes = [json!({"metadata": {"name": "w1"}, "status": status})];
             skipped_nodes(&nodes, asked, &settings, &mut |_| ()).map(|it| it.len()).map_err(|it| it.to_string())
         };
-        assert_eq!(check("kontiki://0.2.0", "amd64", "True", &[]), Ok(0));
+        assert_eq!(check("kontiki://0.5.0", "amd64", "True", &[]), Ok(0));
         assert_eq!(check("simulated://0", "amd64", "True", &[]), Ok(1));
-        assert!(check("kontiki://0.2.0", "amd64", "True", &["w9".into()]).unwrap_err().contains("no such node"));
+        assert!(check("kontiki://0.5.0", "amd64", "True", &["w9".into()]).unwrap_err().contains("no such node"));
+        assert!(check("kontiki://0.4.0", "amd64", "True", &["w1".into()]).unwrap_err().contains("to 0.5.0 first"));
         for (runtime, architecture, ready, why) in [
-            ("kontiki://0.1.1", "amd64", "True", "too old"),
-            ("kontiki://0.2.0", "arm64", "True", "a package for arm64"),
-            ("kontiki://0.2.0", "amd64", "Unknown", "not Ready"),
+            ("kontiki://0.4.0", "amd64", "Unknown", "not Ready"),
+            ("kontiki://0.5.0", "arm64", "True", "a package for arm64"),
+            ("kontiki://0.5.0", "amd64", "Unknown", "not Ready"),
         ] {
             assert!(check(runtime, architecture, ready, &[]).unwrap_err().contains(why), "{why}");
             assert_eq!(check(runtime, architecture, ready, &["w1".into()]), Ok(1));

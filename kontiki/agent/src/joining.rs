@@ -229,7 +229,7 @@ async fn join(args: &AgentArgs, via: &Via, former: Option<&Node>, keys: Keys) ->
     let (url, token) = via.url_and_token(args).await?;
     if former.is_none() {
         via.inherit(&name).await?;
-        // A master on this machine has been checked, or is older than the check.
+        // A master on this machine has been checked.
         if via.master().is_none() {
             preview::check(&url, &token, Role::Node, Some(address), &args.masters).await?;
         }

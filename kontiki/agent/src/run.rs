@@ -4,7 +4,7 @@ use std::{path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result};
 use client::{Balancer, Masters, tls::ServerCertificate};
-use kontiki_host::{clock_offset, machine, runtime::block_on, shutdown};
+use kontiki_host::{clock_offset, machine, release, runtime::block_on, shutdown};
 use kontiki_pki::{
     Authority, Leaf,
     identity::Node,
@@ -23,7 +23,7 @@ use crate::{
     certificates::{Certificates, Link, Standing, post},
     joining::{own_node, refused_at_first_contact},
     kernel_parameters, known_masters, outage, reservation, static_pods, systemd,
-    upgrade::NodeLink,
+    upgrade::{self, NodeLink},
 };
 
 /// Where masters reach a node's logs.
@@ -49,9 +49,11 @@ async fn serve(args: AgentArgs, restart: &Restart) -> Result<()> {
     machine::use_descriptors(OPEN_FILES);
     let _moved = clock_offset::follow(args.clock_ahead.clone());
     let stop = restart.stop();
+    upgrade::check_masters(&args.dir).await?;
     // Whoever waits to be admitted can be told to end, too.
     let Some(node) = stop.run_until_cancelled(own_node(&args)).await else { return Ok(()) };
     let mut node = node?;
+    release::record_start(&args.dir);
     if !args.masters.is_empty() {
         node.masters = args.masters.iter().map(ToString::to_string).collect();
         node.save(&args.dir)?;

@@ -1,13 +1,15 @@
 //! How an agent takes part in `kontiki upgrade`.
 
-use std::{path::PathBuf, time::Duration};
+use std::{path::{Path, PathBuf}, time::Duration};
 
 use anyhow::Result;
 use client::Masters;
 use kontiki_access::api_access::ApiAccess;
+use kontiki_host::release;
 use kontiki_pki::identity::Node;
 use kontiki_upgrade::{
     follower::Link,
+    old_masters,
     protocol::{ORDER_PATH, Order, Report},
 };
 use parking_lot::Mutex;
@@ -17,6 +19,27 @@ use crate::{
     certificates::{Certificates, post},
     known_masters,
 };
+
+/// Fails if this release has not run in the node's directory yet, and a master runs one that is too old.
+pub(crate) async fn check_masters(dir: &Path) -> Result<()> {
+    if !release::is_first_start(dir) {
+        return Ok(());
+    }
+
+    // A new node is checked when it joins, and the start itself reports damaged files.
+    let Ok(Some(node)) = Node::load(dir) else { return Ok(()) };
+    let Ok(access) = access(dir, &node) else { return Ok(()) };
+    old_masters::refuse(&access).await
+}
+
+/// The API of the masters that the node knows, with its own certificate.
+fn access(dir: &Path, node: &Node) -> Result<ApiAccess> {
+        let masters = known_masters::all(dir, node)?;
+        let (servers, certificates) =
+            (masters.iter().map(|it| format!("https://{it}")), Certificates::load(dir)?);
+        let (authority, identity) = (certificates.trust.authorities, Some(certificates.client));
+        Ok(ApiAccess { servers: servers.collect(), authority, identity, token: None })
+}
 
 pub(crate) struct NodeLink {
     pub(crate) dir: PathBuf,
@@ -46,11 +69,7 @@ impl Link for NodeLink {
     }
 
     fn access(&self) -> Result<ApiAccess> {
-        let masters = known_masters::all(&self.dir, &self.node)?;
-        let (servers, certificates) =
-            (masters.iter().map(|it| format!("https://{it}")), Certificates::load(&self.dir)?);
-        let (authority, identity) = (certificates.trust.authorities, Some(certificates.client));
-        Ok(ApiAccess { servers: servers.collect(), authority, identity, token: None })
+        access(&self.dir, &self.node)
     }
 
     fn is_ready(&self) -> bool {

@@ -8,6 +8,7 @@ pub mod machine;
 pub mod memory;
 pub mod networks;
 pub mod process;
+pub mod release;
 pub mod runtime;
 pub mod shutdown;
 pub mod systemd;

@@ -10,6 +10,7 @@
 //! <dir>/backups/      encrypted backups
 //! <dir>/manifests/    objects to keep applied
 //! <dir>/crashes       how its last runs ended
+//! <dir>/release       the release that last started here
 //! <dir>/data/         the store's
 //! ```
 
@@ -56,7 +57,7 @@ use crate::{
     snapshot_schedule::{self, Schedule},
     systemd,
     tunnels::{self, Tunnels},
-    upgrade::{self, Upgrades},
+    upgrade::{self, Upgrades, old_peers},
     volume_backups,
 };
 
@@ -93,6 +94,7 @@ async fn serve_and_rejoin(args: ServerArgs, restart: &Restart) -> Result<()> {
     let _lock = files::lock_with_timeout(&args.dir).await?;
     recovery::finish(&args.dir)?;
     rejoin::finish(&args.dir)?;
+    old_peers::check_masters(&args.dir).await?;
     let schedule = args.snapshots.schedule(&args.dir)?;
     // Whoever waits to be admitted can be told to end, too.
     let Some(found) = stop.run_until_cancelled(own_master(&args)).await else { return Ok(()) };
@@ -316,6 +318,7 @@ async fn start_store(args: &ServerArgs, master: &Master, keys: &Keys) -> Result<
         // On a full disk, say: deleting must be possible then. The next start notes it.
         tracing::warn!(error = format!("{error:#}"), "cannot record that this master has data");
     }
+    old_peers::finish_first_start(dir, &store.view());
     Ok(Ok(store))
 }
 

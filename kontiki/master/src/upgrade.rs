@@ -3,13 +3,13 @@
 //! The plan is a row and no API object, because masters of earlier releases read it and because it must work without the API. Every
 //! change of it is a compare-and-swap, so a deposed leader that is still running cannot undo a step of its successor.
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{path::{Path, PathBuf}, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use kontiki_access::{
     api_access::ApiAccess, culprits::GroupReport, peers::Peers, store_report::MemberReport, target::Target,
 };
-use kontiki_pki::{Pair, identity::Master, records};
+use kontiki_pki::{Pair, identity::Master, keys::Keys, records};
 use kontiki_upgrade::{
     follower::{self, Link},
     launcher::Restart,
@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::join::JoinService;
 
+pub(crate) mod old_peers;
 pub(crate) mod routes;
 mod stored_objects;
 
@@ -56,6 +57,16 @@ fn report_row(service: &Service) -> String {
 
 fn decode(row: &KeyValue) -> Result<Plan> {
     serde_json::from_slice(&row.value).context("this master does not understand the plan of the upgrade")
+}
+
+/// The API of the other masters, as an administrator.
+fn access_to_peers(dir: &Path, keys: &Keys) -> Result<ApiAccess> {
+        Ok(ApiAccess {
+            servers: Peers::load(dir).apis,
+            authority: keys.cluster_bundle(),
+            identity: Some(Pair::load(&dir.join("pki"), "admin")?),
+            token: None,
+        })
 }
 
 impl Upgrades {
@@ -229,12 +240,7 @@ impl Link for Upgrades {
     }
 
     fn access(&self) -> Result<ApiAccess> {
-        Ok(ApiAccess {
-            servers: Peers::load(&self.dir).apis,
-            authority: self.service.keys().cluster_bundle(),
-            identity: Some(Pair::load(&self.dir.join("pki"), "admin")?),
-            token: None,
-        })
+        access_to_peers(&self.dir, &self.service.keys())
     }
 
     fn is_ready(&self) -> bool {
@@ -242,6 +248,8 @@ impl Link for Upgrades {
     }
 
     fn check_stored_data(&self) -> Result<()> {
-        stored_objects::check(&self.store().view())
+        let view = self.store().view();
+        old_peers::check_nodes(&view)?;
+        stored_objects::check(&view)
     }
 }

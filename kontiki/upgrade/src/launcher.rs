@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     programs::{OWN_FILE, Programs},
-    protocol::{Description, Digest},
+    protocol::{Description, Digest, LOWEST_FEATURE_LEVEL},
     state::{Binary, State},
 };
 
@@ -37,12 +37,13 @@ pub(crate) fn is_test_run() -> bool {
 }
 
 /// Called before a service reads its flags, some of which only the selected binary may know. It returns true if this process is to
-/// run the service, and false if it was told to end; or it becomes another program.
+/// run the service, and false if it is to end; or it becomes another program.
 pub fn launch(service_dir: &Path) -> Result<bool> {
     let programs = Programs::of(service_dir);
     if is_test_run() {
         set_pdeathsig(Signal::SIGKILL)?;
-        return Ok(true);
+        let state = State::update(&programs.dir, State::reject_unsupported_upgrade)?;
+        return Ok(state.candidate.is_some());
     }
     if !programs.dir.is_dir() {
         return Ok(true);
@@ -69,7 +70,7 @@ pub fn launch(service_dir: &Path) -> Result<bool> {
             return Err(execute(&programs, selected).context(remedy()));
         }
     }
-    Description::own().check(state.feature_level.max(store::command::FIRST_FEATURE_LEVEL))?;
+    Description::own().check(state.feature_level.max(LOWEST_FEATURE_LEVEL))?;
     Ok(true)
 }
 

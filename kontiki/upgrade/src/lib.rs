@@ -5,6 +5,7 @@
 
 pub mod follower;
 pub mod launcher;
+pub mod old_masters;
 pub mod plan;
 pub mod programs;
 pub mod protocol;

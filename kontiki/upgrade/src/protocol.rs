@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result, ensure};
 use digest_io::IoWrapper;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use store::command::{FEATURE_LEVEL, FIRST_FEATURE_LEVEL};
+use store::command::FEATURE_LEVEL;
 
 /// `GET` gives the status; `POST` takes a [`Request`].
 pub const PATH: &str = "/kontiki/v1/upgrade";
@@ -72,6 +72,9 @@ pub fn architecture() -> &'static str {
     }
 }
 
+/// The lowest feature level of a running cluster that this program can join. Stored data of any level opens.
+pub(crate) const LOWEST_FEATURE_LEVEL: u32 = 2;
+
 /// What a binary says about itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -88,7 +91,7 @@ impl Description {
     /// That of the running program.
     pub fn own() -> Self {
         let version = env!("CARGO_PKG_VERSION").to_owned();
-        Self { version, lowest_feature_level: FIRST_FEATURE_LEVEL, feature_level: FEATURE_LEVEL }
+        Self { version, lowest_feature_level: LOWEST_FEATURE_LEVEL, feature_level: FEATURE_LEVEL }
     }
 
     /// Fails unless the binary can work with the data of this level.

@@ -6,7 +6,10 @@ use std::{
 };
 
 use anyhow::Result;
-use kontiki_host::files::{self, Format};
+use kontiki_host::{
+    files::{self, Format},
+    release,
+};
 use semver::Version;
 use serde::{Deserialize, Serialize};
 use store::command::{FEATURE_LEVEL, FIRST_FEATURE_LEVEL};
@@ -169,6 +172,14 @@ impl State {
         }
     }
 
+    /// The candidate fails its test run at once if the service runs a release from which it cannot take over.
+    pub(crate) fn reject_unsupported_upgrade(&mut self) {
+        let running = self.selected.as_ref().map(|binary| binary.version.clone());
+        if let Some(running) = running.filter(|version| release::is_unsupported(version)) {
+            self.reject(format!("it runs {running}, so nothing was changed: {}", release::upgrade_path()));
+        }
+    }
+
     pub(crate) fn go_back(&mut self) {
         self.selected = self.former.take().or(self.selected.take());
         self.starts = 0;
@@ -190,6 +201,20 @@ mod tests {
         let mut state = State { installed, selected, candidate, ..State::default() };
         state.accept();
         (state, old, new)
+    }
+
+    #[test]
+    fn a_test_run_is_rejected_only_after_an_unsupported_release() {
+        let after = |version: &str| {
+            let selected = Some(binary("1", version));
+            let mut state = State { selected, candidate: Some(binary("2", "9.0.0")), ..State::default() };
+            state.reject_unsupported_upgrade();
+            state
+        };
+        let refused = after("0.4.0");
+        assert_eq!(refused.candidate, None);
+        assert!(refused.failure.unwrap().contains("Upgrade to 0.5.0 first"));
+        assert!(after("0.5.0").candidate.is_some());
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
+use kontiki_host::release;
 use kontiki_preflight::Finding;
 
 use super::listed;
@@ -132,6 +133,9 @@ pub(super) fn versions(hosts: &[Host]) -> Finding {
     match by_version.keys().next() {
         None => Finding::skipped("versions", "no host told its version"),
         Some(version) if groups.len() == 1 => Finding::ok("versions", format!("all hosts that respond run {version}")),
+        Some(_) if by_version.keys().any(|version| release::is_unsupported(version)) => {
+            Finding::failed("versions", groups.join("; "), release::upgrade_path())
+        }
         Some(_) => {
             let fix =
                 "finish the upgrade one machine at a time, masters first; `kontiki status` says when the next may go";
@@ -142,7 +146,7 @@ pub(super) fn versions(hosts: &[Host]) -> Finding {
 
 /// Kontiki's part of a version such as `v1.37.0+kontiki.0.1.0`.
 pub(super) fn version_of(text: &str) -> Option<String> {
-    (!text.is_empty()).then(|| text.split_once("+kontiki.").map_or(text, |(_, own)| own).to_owned())
+    (!text.is_empty()).then(|| release::of(text).to_owned())
 }
 
 #[cfg(test)]
@@ -199,8 +203,9 @@ mod tests {
     #[test]
     fn mixed_versions_are_a_warning() {
         let with = |name: &str, version: &str| Host { version: version_of(version), ..host(name) };
-        let hosts = [with("m1", "0.2.0"), with("w1", "v1.37.0+kontiki.0.2.0"), with("w2", "v1.37.0+kontiki.0.1.0")];
-        versions(&hosts[..2]).assert(Level::Ok, &["0.2.0"]);
-        versions(&hosts).assert(Level::Warning, &["0.1.0 on w2; 0.2.0 on m1, w1"]);
+        let hosts = [with("m1", "0.6.0"), with("w1", "v1.37.0+kontiki.0.6.0"), with("w2", "v1.37.0+kontiki.0.5.0")];
+        versions(&hosts[..2]).assert(Level::Ok, &["0.6.0"]);
+        versions(&hosts).assert(Level::Warning, &["0.5.0 on w2; 0.6.0 on m1, w1"]);
+        versions(&[with("m1", "0.6.0"), with("w1", "0.4.0")]).assert(Level::Failed, &["0.4.0 on w1", "to 0.5.0 first"]);
     }
 }

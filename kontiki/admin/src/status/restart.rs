@@ -6,6 +6,7 @@ use kontiki_access::{
     culprits::GroupReport,
     store_report::{MemberReport, Role},
 };
+use kontiki_host::release::order;
 use serde::Serialize;
 
 /// The verdict for the cluster.
@@ -67,13 +68,6 @@ pub(super) fn may_restart(group: &GroupReport, crashing: Option<&[String]>, memb
     let is_stable = |other: &MemberReport| crashing.is_some_and(|names| !names.contains(&other.name));
     others().all(|other| group.problem(other).is_none() && is_stable(other))
         && others().count() > group.store.voters() / 2
-}
-
-/// The numbers of a version, and whether it is a release: `0.2.0-rc1` comes before `0.2.0`.
-fn order(version: &str) -> (Vec<u64>, bool) {
-    let version = version.split('+').next().unwrap_or_default();
-    let numbers = version.split('-').next().unwrap_or_default().split('.');
-    (numbers.map(|number| number.parse().unwrap_or(0)).collect(), !version.contains('-'))
 }
 
 #[cfg(test)]

@@ -58,13 +58,10 @@ impl Masters {
                 Err(error) if is_denied(&error) => return Err(error),
                 Err(error) => error,
             };
-            match error.downcast_ref::<Refusal>().map(|refusal| refusal.code) {
-                Some(StatusCode::CONFLICT) => return Err(error),
-                Some(StatusCode::NOT_FOUND) => {
-                    failures.push(format!("{address} is too old for this: upgrade it by hand"))
-                }
-                _ => failures.push(format!("{address}: {error:#}")),
+            if error.downcast_ref::<Refusal>().is_some_and(|refusal| refusal.code == StatusCode::CONFLICT) {
+                return Err(error);
             }
+            failures.push(format!("{address}: {error:#}"));
         }
         bail!("no master can do this now: {}", failures.join("; "))
     }

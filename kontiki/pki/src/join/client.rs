@@ -9,6 +9,7 @@ use std::{
 use anyhow::{Context as _, Result, anyhow, ensure};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::{Request, body::Bytes};
+use kontiki_host::release;
 use rustls::{
     CertificateError, ClientConfig, Error, RootCertStore,
     client::{WebPkiServerVerifier, danger::ServerCertVerifier as _},
@@ -48,7 +49,7 @@ pub async fn post<T: DeserializeOwned>(url: &str, path: &str, token: &Token, req
             Ok(Answer::Refused(reason)) => return Err(Refused { url: url.to_owned(), reason }.into()),
             Err(error) => error,
         };
-        if Instant::now() > deadline || error.is::<UnknownName>() {
+        if Instant::now() > deadline || error.is::<UnknownName>() || error.is::<OldMaster>() {
             return Err(error);
         }
         tracing::debug!(error = format!("{error:#}"), "retrying the join");
@@ -73,6 +74,11 @@ pub struct Refused {
 )]
 struct UnknownName(String);
 
+/// The master lacks a route of the join protocol.
+#[derive(Debug, thiserror::Error)]
+#[error("{0} runs a release that is too old for this machine: {path}", path = release::upgrade_path())]
+struct OldMaster(String);
+
 enum Answer<T> {
     Admitted(T),
     Refused(String),
@@ -94,6 +100,11 @@ async fn attempt<T: DeserializeOwned>(
         let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(anyhow::Error::from_boxed)?;
         let (status, body) = (head.status, body.to_bytes());
         let text = || String::from_utf8_lossy(&body).trim().replace(char::is_control, " ");
+        // The join service refuses in plain text. A Status comes from the Kubernetes API, which gets all unknown paths.
+        let is_status = head.headers.get("content-type").is_some_and(|it| it.as_bytes().starts_with(b"application/json"));
+        if is_status && matches!(status.as_u16(), 401 | 403 | 404) {
+            return Err(OldMaster(url.to_owned()).into());
+        }
         if status.is_client_error() {
             return Ok(Answer::Refused(text()));
         }
@@ -121,8 +132,7 @@ pub async fn locate(url: &str, token: &Token) -> Result<SocketAddr> {
     Ok(stream.get_ref().0.peer_addr()?)
 }
 
-/// Fails if the node of a new master could not have this name. Whatever else is wrong is left to the join itself, because an older
-/// master does not have the route.
+/// Fails if the node of a new master could not have this name. Whatever else is wrong is left to the join itself.
 pub async fn check_node_name(url: &str, token: &Token, name: &str) -> Result<()> {
     let request = NameRequest { token: token.to_string(), name: name.to_owned() };
     match attempt::<Option<String>>(url, NAME_PATH, token, &request).await {

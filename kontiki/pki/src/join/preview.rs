@@ -43,7 +43,7 @@ pub struct Preview {
 /// Fails if the cluster's ranges overlap this machine's networks, if the master has this machine's `address` too, or if this machine
 /// reaches none of the masters' own addresses nor one of `more_masters`.
 ///
-/// Returns `None` if the master refuses: masters up to 0.4 lack the route, and the join itself reports a bad token.
+/// Returns `None` if the master refuses the token. The join itself judges that, since a repeated one needs no further use of it.
 pub async fn check(
     url: &str,
     token: &Token,
