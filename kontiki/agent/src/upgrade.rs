@@ -1,6 +1,9 @@
 //! How an agent takes part in `kontiki upgrade`.
 
-use std::{path::{Path, PathBuf}, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use anyhow::Result;
 use client::Masters;
@@ -34,11 +37,10 @@ pub(crate) async fn check_masters(dir: &Path) -> Result<()> {
 
 /// The API of the masters that the node knows, with its own certificate.
 fn access(dir: &Path, node: &Node) -> Result<ApiAccess> {
-        let masters = known_masters::all(dir, node)?;
-        let (servers, certificates) =
-            (masters.iter().map(|it| format!("https://{it}")), Certificates::load(dir)?);
-        let (authority, identity) = (certificates.trust.authorities, Some(certificates.client));
-        Ok(ApiAccess { servers: servers.collect(), authority, identity, token: None })
+    let masters = known_masters::all(dir, node)?;
+    let (servers, certificates) = (masters.iter().map(|it| format!("https://{it}")), Certificates::load(dir)?);
+    let (authority, identity) = (certificates.trust.authorities, Some(certificates.client));
+    Ok(ApiAccess { servers: servers.collect(), authority, identity, token: None })
 }
 
 pub(crate) struct NodeLink {

@@ -3,7 +3,11 @@
 //! The plan is a row and no API object, because masters of earlier releases read it and because it must work without the API. Every
 //! change of it is a compare-and-swap, so a deposed leader that is still running cannot undo a step of its successor.
 
-use std::{path::{Path, PathBuf}, sync::Arc, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
 use anyhow::{Context as _, Result, ensure};
 use kontiki_access::{
@@ -61,12 +65,12 @@ fn decode(row: &KeyValue) -> Result<Plan> {
 
 /// The API of the other masters, as an administrator.
 fn access_to_peers(dir: &Path, keys: &Keys) -> Result<ApiAccess> {
-        Ok(ApiAccess {
-            servers: Peers::load(dir).apis,
-            authority: keys.cluster_bundle(),
-            identity: Some(Pair::load(&dir.join("pki"), "admin")?),
-            token: None,
-        })
+    Ok(ApiAccess {
+        servers: Peers::load(dir).apis,
+        authority: keys.cluster_bundle(),
+        identity: Some(Pair::load(&dir.join("pki"), "admin")?),
+        token: None,
+    })
 }
 
 impl Upgrades {

@@ -101,7 +101,8 @@ async fn attempt<T: DeserializeOwned>(
         let (status, body) = (head.status, body.to_bytes());
         let text = || String::from_utf8_lossy(&body).trim().replace(char::is_control, " ");
         // The join service refuses in plain text. A Status comes from the Kubernetes API, which gets all unknown paths.
-        let is_status = head.headers.get("content-type").is_some_and(|it| it.as_bytes().starts_with(b"application/json"));
+        let is_status =
+            head.headers.get("content-type").is_some_and(|it| it.as_bytes().starts_with(b"application/json"));
         if is_status && matches!(status.as_u16(), 401 | 403 | 404) {
             return Err(OldMaster(url.to_owned()).into());
         }
