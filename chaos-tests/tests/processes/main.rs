@@ -91,6 +91,7 @@ mod shared_storage;
 mod simulated_nodes;
 mod smoke;
 mod stateful_set;
+mod stored_master;
 mod streaming;
 mod traffic;
 mod up_and_down;

@@ -35,11 +35,6 @@ pub(crate) fn curl() -> Command {
 impl Pebble {
     /// `address` is this machine's in the hosts' network.
     pub(crate) fn start(address: Ipv4Addr) -> Self {
-        Self::with_lifetime(address, LIFETIME_SECONDS)
-    }
-
-    /// The same, with certificates that are valid for so many seconds.
-    pub(crate) fn with_lifetime(address: Ipv4Addr, seconds: u32) -> Self {
         let [api, management, dns, dns_management] = [(); 4].map(|()| free_address());
         let mut pebble = Self {
             children: Vec::new(),
@@ -56,7 +51,7 @@ impl Pebble {
         let config = json!({"pebble": {
             "listenAddress": format!("{address}:{}", api.port()), "managementListenAddress": management.to_string(),
             "certificate": "server.crt", "privateKey": "server.key", "httpPort": 80,
-            "certificateValidityPeriod": seconds, "domainBlocklist": ["blocked.test"],
+            "certificateValidityPeriod": LIFETIME_SECONDS, "domainBlocklist": ["blocked.test"],
             "externalAccountBindingRequired": true, "externalAccountMACKeys": {"kontiki": BINDING_KEY},
         }});
         for (file, text) in [
@@ -110,12 +105,6 @@ impl Pebble {
 
     fn log(&self) -> String {
         fs::read_to_string(self.file("pebble.log")).unwrap_or_default()
-    }
-
-    /// How many orders the CA has got.
-    #[allow(dead_code, reason = "only the slow tests count them")]
-    pub(crate) fn orders(&self) -> usize {
-        self.log().matches("Added order").count()
     }
 
     pub(crate) fn resolve(&self, host: &str, address: &str) {

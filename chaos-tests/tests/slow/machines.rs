@@ -4,10 +4,7 @@ use std::{fs, path::Path};
 
 use chaos_tests::{Cluster, chaos::is_whole, command::run};
 
-use crate::{
-    program,
-    released::{released, restored_cluster},
-};
+use crate::{program, released::released};
 
 /// A run of the cluster's own program, with the default limits.
 pub(crate) fn passes(cluster: &Cluster, flags: &str, upgrade_to: Option<&Path>) -> String {
@@ -54,11 +51,10 @@ fn busy_machines_on_a_lossy_network_are_not_avoided() {
     assert!(said.contains(" packets dropped; ") && said.contains("; no node was avoided"), "{said}");
 }
 
-/// The network is an ordinary one, because the defaults of 0.2.0 do not work on a cloud's.
 #[test]
 fn new_nodes_keep_the_limit_beside_a_released_one_and_after_a_rollback() {
-    // That release cannot create such a cluster, so one agent goes back to it. A master can too, at the feature level of its backup.
-    let (cluster, released) = (restored_cluster(program(), &["--machines", "3"]), released());
+    let cluster = Cluster::up(program(), &["--machines", "3"]);
+    let released = released();
     let file = cluster.host_dir("m3", "agent").with_extension("program");
     fs::write(file, released.as_os_str().as_encoded_bytes()).expect("the program for the next start");
     cluster.reboot("m3");

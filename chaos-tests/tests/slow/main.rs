@@ -63,13 +63,15 @@ mod shared {
     pub(crate) mod paths;
     pub(crate) mod pebble;
     pub(crate) mod s3;
+    pub(crate) mod stored_master;
     pub(crate) mod traffic;
 }
 
 use std::path::Path;
 
 use self::shared::{
-    cgroups, dns_answers, flaws, gateway_kinds, helm_cluster, outside, packages, paths, pebble, s3, traffic,
+    cgroups, dns_answers, flaws, gateway_kinds, helm_cluster, outside, packages, paths, pebble, s3, stored_master,
+    traffic,
 };
 
 /// The program under test, of this very build.

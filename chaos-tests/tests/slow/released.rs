@@ -1,4 +1,4 @@
-//! The program of a release, which `KONTIKI_RELEASED` names. `make test-slow` builds each with `tools/build-release`.
+//! The program of the previous release, which `KONTIKI_RELEASED` names. `make test-slow` builds it with `tools/build-release`.
 
 use std::{
     fs,
@@ -8,14 +8,16 @@ use std::{
 
 use chaos_tests::{Cluster, command::succeed};
 
+pub(crate) const RELEASED_VERSION: &str = "0.5.0";
+
 pub(crate) fn released() -> PathBuf {
     let path = std::env::var_os("KONTIKI_RELEASED");
     let path = path.expect("set KONTIKI_RELEASED to the released kontiki, which tools/build-release builds");
     fs::canonicalize(path).expect("KONTIKI_RELEASED names a file")
 }
 
-/// A cluster that `program` restores from a backup of the release, which has the Secret `kept`. It has the release's feature level,
-/// and its log has no first entry, so a master without data needs a snapshot.
+/// A cluster that `program` restores from a backup of the release, which has the Secret `kept`. Its log has no first entry,
+/// so a master without data needs a snapshot.
 pub(crate) fn restored_cluster(program: &Path, flags: &[&str]) -> Cluster {
     let (first, dir) =
         (Cluster::up(released(), &["--masters", "1", "--workers", "0"]), tempfile::tempdir().expect("a directory"));

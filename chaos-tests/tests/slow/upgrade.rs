@@ -1,6 +1,8 @@
-//! Rolling upgrades from a release, under writes: with the leader first, with the leader last, and as the how-to says.
-//!
-//! `KONTIKI_RELEASED` names the released program; `make test-slow` builds each with `tools/build-release`.
+//! Rolling upgrades by hand from the previous release, under writes: with the leader first, with the leader last, and as the
+//! how-to says.
+
+mod command;
+mod stored_data;
 
 use std::{
     collections::BTreeSet,
@@ -236,26 +238,7 @@ impl Upgrade {
         });
     }
 
-    /// Nothing raises the feature level after an upgrade by hand, until the administrator does.
-    fn commit(&self) {
-        let version = succeed(Command::new(released()).arg("--version"));
-        if !["kontiki 0.1.", "kontiki 0.2."].iter().any(|old| version.starts_with(old)) {
-            // The cluster has had the highest level from its start.
-            await_output(&self.cluster.kubectl("kubectl"), "get clusterstatus cluster -o json", "feature level is 2.");
-            assert!(!self.cluster.kontiki("status", &[]).contains("Upgrade:"));
-            return;
-        }
-        let reminder = "the cluster is at feature level 1, although all masters know";
-        eventually_blocking(TIMEOUT, || {
-            let said = ["status", "doctor"].map(|command| self.cluster.kontiki_said(command, &[]).out);
-            said.iter().all(|out| out.contains(reminder)).then_some(()).ok_or(said.concat())
-        });
-        assert!(self.cluster.kontiki("upgrade", &["--commit"]).contains("The cluster's feature level is 2."));
-        assert!(!self.cluster.kontiki("status", &[]).contains("Upgrade:"));
-        await_output(&self.cluster.kubectl("kubectl"), "get clusterstatus cluster", "Committed");
-    }
-
-    /// Upgrades the worker, commits, and checks that nothing was lost or restarted.
+    /// Upgrades the worker, and checks that nothing was lost or restarted.
     fn finish(self) {
         let kubectl = self.cluster.kubectl("kubectl");
         // The released agent works with upgraded masters.
@@ -265,7 +248,8 @@ impl Upgrade {
         self.restart("w1", "agent", program());
         kubectl.ok("run after-the-agent --image=kontiki.io/demo:1");
         kubectl.ok("wait pod/after-the-agent --for=condition=Ready --timeout=60s");
-        self.commit();
+        await_output(&kubectl, "get clusterstatus cluster -o json", "feature level is 2.");
+        assert!(!self.cluster.kontiki("status", &[]).contains("Upgrade:"));
         assert_eq!(containers(&self.cluster), self.containers);
         self.hashes_agree();
 

@@ -1,8 +1,6 @@
 //! `kontiki upgrade` on real processes: forward and back under load, with bad packages, and with power lost at each step.
 
-mod load;
-mod migration;
-mod routes;
+pub(crate) mod load;
 
 use std::{
     fs,
@@ -29,7 +27,7 @@ use crate::{
 
 /// For a whole upgrade, or for the replacement of the ingress proxy's pods.
 const LONG: Duration = Duration::from_secs(300);
-const ALL: [&str; 5] = ["m1", "m2", "m3", "w1", "w2"];
+pub(crate) const ALL: [&str; 5] = ["m1", "m2", "m3", "w1", "w2"];
 const BUILD_DEB: &str = r"
 install -D newer deb/usr/bin/kontiki
 install -d deb/DEBIAN
@@ -67,7 +65,7 @@ fn until_status(cluster: &Cluster, text: &str) {
 }
 
 /// Waits until the ingress proxy has two pods, and both run this version.
-fn until_proxies_run(cluster: &Cluster, version: &str) {
+pub(crate) fn until_proxies_run(cluster: &Cluster, version: &str) {
     let kubectl = cluster.kubectl("kubectl");
     eventually_blocking(LONG, || {
         let pods = kubectl.ok("-n kube-system get pods -l kontiki.io/proxy -o name");

@@ -5,7 +5,7 @@ use crate::{Checkout, contains};
 const COMMIT: &str =
     "git add -A && git -c user.name=Test -c user.email=test@example.com commit -q --no-gpg-sign -m Test";
 
-/// A clone with one release, and that release's name. A stand-in tool ends by running `bin/after-TOOL`, if that exists.
+/// A clone whose commit passes for the previous release, and that commit. A stand-in tool ends by running `bin/after-TOOL`, if that exists.
 fn repository() -> (Checkout, String) {
     let checkout = Checkout::new();
     for tool in ["bootstrap", "run-tests", "vm-test", "systemd-test", "storage-test", "wireguard-test", "check-arm64"] {
@@ -17,9 +17,9 @@ fn repository() -> (Checkout, String) {
     checkout.sh("echo '#!/bin/sh' | tee tools/test/container-test tools/vm/vm-arm64 tools/vm/vm-suite");
     checkout.script("cargo", "echo cargo >>~/calls && install -D ~/given/kontiki target/debug/kontiki");
     checkout.sh(&format!("printf '/%s\\n' bin system calls text target .cache >.gitignore && git init -q && {COMMIT}"));
-    let release = checkout.sh("git rev-parse --short=8 HEAD").trim().to_owned();
-    checkout.sh(&format!("mkdir -p testing/fixtures/{release} testing/fixtures/format-3"));
-    (checkout, release)
+    checkout.sh("git update-ref refs/tags/eb119c09 HEAD && mkdir -p testing/fixtures/eb119c09");
+    let commit = checkout.sh("git rev-parse --short=8 HEAD").trim().to_owned();
+    (checkout, commit)
 }
 
 /// The calls of a run that passes.
@@ -32,10 +32,6 @@ fn run(checkout: &Checkout, variables: &[&str]) -> String {
 #[test]
 fn a_run_goes_on_after_a_failure_and_the_next_repeats_only_that() {
     let (checkout, commit) = repository();
-    // The stages `machines` and `guides` build these releases.
-    for release in ["8b1dca0d", "eb119c09"] {
-        checkout.sh(&format!("git update-ref refs/tags/{release} HEAD && mkdir testing/fixtures/{release}"));
-    }
     checkout.script("after-vm-test", "false");
     contains(&checkout.make(&["test-slow"]).unwrap_err(), &["== arm64", "FAILED", "STAGES='vm-runtime'"]);
     let calls = checkout.calls();
@@ -48,8 +44,6 @@ fn a_run_goes_on_after_a_failure_and_the_next_repeats_only_that() {
         let patterns = calls.lines().filter_map(|line| line.split_once(start)?.1.split_once("::/)"));
         let mut names: Vec<_> = patterns.flat_map(|(it, _)| it.trim_matches(['(', ')']).split('|')).collect();
         names.sort_unstable();
-        // The upgrades run once for each release.
-        names.dedup_by(|one, other| one == other && *one == "upgrade");
         names
     };
     assert!(modules("& test(/^").contains(&"volumes"), "{calls}");
@@ -94,9 +88,9 @@ fn an_unknown_stage_or_a_failed_installation_runs_no_test() {
 
 #[test]
 fn a_release_is_built_once_and_outlives_the_target_directory() {
-    let (checkout, release) = repository();
+    let (checkout, _) = repository();
     let first = run(&checkout, &["STAGES=upgrade"]);
-    contains(&first, &["cargo\n", "^upgrade::", "/.cache/kontiki/releases/", &release]);
+    contains(&first, &["cargo\n", "^upgrade::", "/.cache/kontiki/releases/", "kontiki-eb119c09"]);
     checkout.sh("rm -r target");
     assert_eq!(run(&checkout, &["STAGES=upgrade"]), first.replace("cargo\n", ""));
 }

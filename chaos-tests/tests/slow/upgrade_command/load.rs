@@ -56,10 +56,10 @@ impl Drop for Running {
 }
 
 /// Writes through the etcd ports and through the API.
-pub(super) struct Writers([Writer; 2]);
+pub(crate) struct Writers([Writer; 2]);
 
 impl Writers {
-    pub(super) fn start(cluster: &Cluster) -> Self {
+    pub(crate) fn start(cluster: &Cluster) -> Self {
         tls_provider::provider().install_default().ok();
         Self([
             Writer::through_etcd(&cluster.dir(), &cluster.masters(), &Place::default()).expect("a writer starts"),
@@ -67,7 +67,7 @@ impl Writers {
         ])
     }
 
-    pub(super) fn lost_nothing(self, cluster: &Cluster) {
+    pub(crate) fn lost_nothing(self, cluster: &Cluster) {
         let [through_etcd, through_api] = self.0.map(Writer::finish);
         let keys = cluster.etcdctl(&["get", "--prefix", "/chaos/", "--keys-only"]);
         let config_maps = cluster.kubectl("kubectl").ok("get configmaps -o name");
@@ -81,7 +81,7 @@ impl Writers {
 }
 
 /// A Deployment behind an Ingress, and clients in the network of one of its pods.
-pub(super) struct Traffic {
+pub(crate) struct Traffic {
     running: Running,
     clients: [JoinHandle<Vec<String>>; 2],
     containers: String,
@@ -94,7 +94,7 @@ fn containers(cluster: &Cluster) -> String {
 }
 
 impl Traffic {
-    pub(super) fn start(cluster: &Cluster) -> Self {
+    pub(crate) fn start(cluster: &Cluster) -> Self {
         let kubectl = cluster.kubectl("kubectl");
         kubectl.ok("create deployment web --image=kontiki.io/demo:1 --replicas=4");
         kubectl.ok("expose deployment web --port=80 --target-port=8080");
@@ -131,7 +131,7 @@ impl Traffic {
         Self { running, clients, containers: containers(cluster) }
     }
 
-    pub(super) fn was_undisturbed(self, cluster: &Cluster) {
+    pub(crate) fn was_undisturbed(self, cluster: &Cluster) {
         drop(self.running);
         assert_eq!(self.clients.map(|client| client.join().expect("no panic")).concat(), Vec::<String>::new());
         assert_eq!(containers(cluster), self.containers);
