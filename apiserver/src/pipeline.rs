@@ -13,8 +13,9 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use bytes::Bytes;
-use http::{Request, request::Parts};
+use http::{HeaderValue, Request, request::Parts};
 use tokio::time::{Instant, timeout};
+use tracing::{Instrument as _, Span, field::Empty};
 
 use crate::{
     access::audit::{self, Record},
@@ -49,19 +50,22 @@ pub(crate) async fn handle(server: Arc<Server>, request: Request<Body>) -> Respo
     let response_options = headers::ResponseOptions::new(&parts.headers, info.query(), &server.config.env);
     let (mut ticket, mut record) = (None, None);
     if server.auditor.get().is_some() {
-        parts.headers.insert(audit::ID_HEADER, response_options.audit_id());
+        parts.headers.insert(audit::ID_HEADER, response_options.audit_id().clone());
     }
+
+    let span = log_span(&info, response_options.audit_id());
     let result = match time {
         Ok(time) => {
             let served =
                 pin!(serve(&server, info.clone(), parts, body, time / WAIT_FRACTION, &mut ticket, &mut record));
+            let served = served.instrument(span);
             if info.is_long_running() {
                 served.await
             } else {
                 timeout(time, served).await.unwrap_or_else(|_| Err(timeout::exceeded()))
             }
         }
-        Err(error) => Box::pin(caller(&server, &info, &mut parts, &mut record)).await.and(Err(error)),
+        Err(error) => Box::pin(caller(&server, &info, &mut parts, &mut record)).instrument(span).await.and(Err(error)),
     };
     let mut response = result.unwrap_or_else(IntoResponse::into_response);
     if let Some(record) = record {
@@ -75,6 +79,14 @@ pub(crate) async fn handle(server: Arc<Server>, request: Request<Body>) -> Respo
     }
 }
 
+/// Names the request in all that is logged while it is served. [`caller`] adds the user.
+///
+/// The level is `error`, so that no filter shows a line without its span. Terminals escape only fields that are strings.
+fn log_span(info: &RequestInfo, audit_id: &HeaderValue) -> Span {
+    let audit_id = audit_id.to_str().ok();
+    tracing::error_span!("request", verb = info.verb(), path = info.path_for_log(), audit_id, user = Empty)
+}
+
 /// Whom the request is served as. Opens its audit `record`.
 async fn caller(
     server: &Server,
@@ -86,6 +98,9 @@ async fn caller(
         server.metrics.certificate_used(peer.certificate().not_after - server.config.env.now().as_second());
     }
     let user = server.authenticator.identify(info, parts).await;
+    if let Ok(user) = &user {
+        Span::current().record("user", user.name.as_str());
+    }
     if let Some(auditor) = server.auditor.get() {
         Box::pin(auditor.open(record, user.as_deref().ok(), info, parts)).await?;
     }

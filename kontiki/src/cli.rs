@@ -48,6 +48,7 @@ use crate::install::args::{InstallArgs, UninstallArgs};
 mod colour;
 mod examples;
 mod help;
+mod log;
 mod manual;
 mod monitoring;
 
@@ -187,7 +188,7 @@ pub fn main() -> ExitCode {
         line.splice(..1, ["kontiki", name].map(OsString::from));
     }
     if let Some(dir) = kontiki_config::service_dir(&line) {
-        log_to_stderr();
+        log::to_stderr();
         match launcher::launch(&dir) {
             Ok(true) => {}
             Ok(false) => return ExitCode::SUCCESS,
@@ -245,7 +246,7 @@ fn run(command: Command) -> Result<bool> {
         Ok(())
     };
     if matches!(command, Command::NodeDns | Command::Proxy(_) | Command::IngressProxy(_) | Command::KubeApiserver(_)) {
-        log_to_stderr();
+        log::to_stderr();
     }
     let done = match command {
         Command::Chaos(args) => return kontiki_chaos::command(args, &mut colour::say),
@@ -305,14 +306,6 @@ fn run(command: Command) -> Result<bool> {
         Command::Credential(args) => print(&credential::exec_credential(&args)?),
     };
     done.map(|()| true)
-}
-
-/// Text on a terminal, JSON otherwise; `RUST_LOG` filters.
-fn log_to_stderr() {
-    use std::io::IsTerminal as _;
-    let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| "info,openraft=error".into());
-    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
-    if std::io::stderr().is_terminal() { log.init() } else { log.json().init() }
 }
 
 /// Prints a line. Whoever reads may have seen enough, as `head` has: what was asked for is done all the same.

@@ -14,6 +14,7 @@ use tokio::net::TcpSocket;
 pub mod fixtures;
 pub mod kubectl;
 pub mod kubernetes;
+pub mod logs;
 pub mod reachability;
 
 /// The shortest and the longest pause between two looks at a condition.

@@ -19,6 +19,9 @@ use crate::{
 static STREAM_HEADERS: [HeaderName; 3] = [header::CONNECTION, header::UPGRADE, header::SEC_WEBSOCKET_PROTOCOL];
 static MEDIA_HEADERS: [HeaderName; 3] = [header::ACCEPT, header::ACCEPT_ENCODING, header::CONTENT_TYPE];
 
+/// A client chooses its path, and must not fill the log with it.
+const LOGGED_PATH_BYTES_MAX: usize = 256;
+
 /// What a request asks for. A part that it does not have is the empty text.
 #[derive(Debug, Default)]
 pub(crate) struct RequestInfo {
@@ -35,6 +38,8 @@ pub(crate) struct RequestInfo {
     subresource: String,
     name: String,
     rest: String,
+    /// Where `rest` begins in `path`.
+    rest_start: Option<usize>,
     has_empty_segment: bool,
     query: Query,
     /// True when the query's selectors narrow what is authorized.
@@ -110,6 +115,7 @@ impl RequestInfo {
         self.has_empty_segment = path.starts_with("//") || target.contains(&"");
         let length: usize = target.iter().map(|segment| 1 + segment.len()).sum();
         if length < path.len() {
+            self.rest_start = Some(length);
             self.rest = format!("/{}", skip_decoded(parts.uri.path(), length + 1));
         }
     }
@@ -146,6 +152,12 @@ impl RequestInfo {
     /// The Kubernetes verb for a resource, the lower-case HTTP method otherwise.
     pub(crate) fn verb(&self) -> &'static str {
         self.verb
+    }
+
+    /// The path without what follows its subresource: the path of a proxied request may hold a secret, as any query may.
+    pub(crate) fn path_for_log(&self) -> &str {
+        let end = self.rest_start.unwrap_or(usize::MAX).min(LOGGED_PATH_BYTES_MAX);
+        &self.path[..self.path.floor_char_boundary(end)]
     }
 
     /// The decoded path.

@@ -46,8 +46,8 @@ impl ResponseOptions {
     }
 
     /// The ID that the response will have.
-    pub(crate) fn audit_id(&self) -> HeaderValue {
-        self.audit_id.clone()
+    pub(crate) fn audit_id(&self) -> &HeaderValue {
+        &self.audit_id
     }
 
     /// Completes an answer.

@@ -157,3 +157,22 @@ async fn constrained_impersonation_needs_a_right_to_the_identity_and_one_to_the_
     let other = Request::get("/version").extension(people).header("Impersonate-User", "jane");
     api.call(other.body(axum::body::Body::empty()).unwrap()).await.expect(403);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_log_line_names_its_request_without_what_may_be_secret() {
+    let api = Fixture::start().await;
+    let (proxy, long) = ("/api/v1/namespaces/a/pods/b/proxy", format!("/{}", "x".repeat(255)));
+    for (uri, path) in [
+        ("/api/v1/namespaces/a?token=secret".to_owned(), "/api/v1/namespaces/a"),
+        (format!("{proxy}/reset/secret"), proxy),
+        (format!("{long}more"), long.as_str()),
+    ] {
+        let logs = testing::logs::Logs::capture("warn,apiserver::access=debug");
+        let request = Request::get(uri).extension(UserInfo::new("jane", ["ops"]));
+        let request = request.header("Impersonate-User", "joe").header("Audit-ID", "id-1");
+        api.call(request.body(axum::body::Body::empty()).unwrap()).await.expect(403);
+
+        let span = json!({"name": "request", "verb": "get", "path": path, "audit_id": "id-1", "user": "jane"});
+        assert_eq!(logs.spans_of("impersonation"), Some(json!([span])));
+    }
+}

@@ -153,7 +153,7 @@ fn a_node_goes_on_through_crashes_and_a_reboot() {
     assert!(!connects(willing, guarded), "the policy is not enforced");
     dns_process::wait_for_names(&PathBuf::from(format!("/proc/{web}/ns/net")), dns);
     logged(&cluster, &["db-0", "its StatefulSet may have replaced it"]);
-    logged(&cluster, &["single", "starts only when a master responds"]);
+    logged(&cluster, &["pod_worker", "single", "starts only when a master responds"]);
     assert_eq!([HELD.as_slice(), &["batch"]].concat().iter().find(|pod| process(&cluster, pod).is_some()), None);
 
     cluster.power_on("m1");

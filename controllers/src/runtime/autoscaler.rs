@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+use tracing::Instrument as _;
 
 use super::apply_plan::request;
 use super::metrics::{self, QueueMetrics};
@@ -40,6 +41,8 @@ mod adapters;
 
 /// The source that its Events name.
 pub(super) const COMPONENT: &str = "horizontal-pod-autoscaler";
+/// The name of the controller in metrics and logs.
+const NAME: &str = "horizontalpodautoscaler";
 const RESOURCE_METRICS: &str = "metrics.k8s.io";
 const PERIOD: Duration = Duration::from_secs(5);
 /// A worker mostly waits for nodes.
@@ -92,7 +95,7 @@ pub(super) async fn run(acting: Arc<Acting>, recorder: EventRecorder) {
     for entry in cache.list() {
         queue.add(Key::of(&entry.object));
     }
-    let metrics = QueueMetrics::new("horizontalpodautoscaler");
+    let metrics = QueueMetrics::new(NAME);
     let autoscalers = Arc::new(Autoscalers {
         acting,
         recorder,
@@ -125,10 +128,11 @@ impl Autoscalers {
                     memory.filter(|memory| memory.uid == uid).unwrap_or_else(|| Memory { uid, ..Memory::default() });
                 let revision = entry.object.revision();
                 memory.set_aside.take_if(|(failed, at)| *failed != revision || at.elapsed() > SET_ASIDE);
+                let span = super::worker::log_span(NAME, &HORIZONTAL_POD_AUTOSCALERS, &key);
                 // Until discovery has been read, no kind of target is known.
                 if self.acting.caches.knows_served()
                     && memory.set_aside.is_none()
-                    && panics::catch_async(self.look(&key, &autoscaler, &mut memory)).await.is_none()
+                    && panics::catch_async(self.look(&key, &autoscaler, &mut memory)).instrument(span).await.is_none()
                 {
                     panics::report(COMPONENT, &entry.object);
                     memory.set_aside = Some((revision, Instant::now()));
@@ -307,7 +311,7 @@ impl Autoscalers {
         let path = object_path(&HORIZONTAL_POD_AUTOSCALERS, key, "status");
         match request(&self.acting.client, Method::PATCH, &path, Some(&patch)).await {
             Ok(_) => memory.status_written = Some(Instant::now()),
-            Err(error) => tracing::debug!(%key, %error, "cannot write an autoscaler's status"),
+            Err(error) => tracing::debug!(%error, "cannot write an autoscaler's status"),
         }
     }
 }

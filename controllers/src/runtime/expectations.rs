@@ -59,7 +59,7 @@ impl Expectations {
         let late = Instant::now() >= *deadline;
         if late && let Some(first) = expected.first() {
             let first = format!("{} {} {:?}", first.resource, first.key, first.what);
-            tracing::warn!(controller_key = %item.key, missing = expected.len(), first, "own writes are still not visible");
+            tracing::warn!(missing = expected.len(), first, "own writes are still not visible");
         }
         let met = late || expected.is_empty();
         if met {

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::{back_off::BackOff, env::InjectedBug};
-use client::{EventRecorder, WorkQueue, panics};
+use client::{EventRecorder, Key, Resource, WorkQueue, panics};
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
+use tracing::{Instrument as _, Span};
 
 use super::apply_plan::{Failed, apply_plan};
 use super::expectations::Expectations;
@@ -31,6 +32,12 @@ const FORBIDDEN_HOLD: Duration = Duration::from_secs(1);
 /// A queue in which namespaces take turns.
 pub(super) fn queue(controller: &Controller) -> WorkQueue<Item> {
     WorkQueue::fair(BackOff::default(), |item| item.key.namespace.clone(), controller.workers)
+}
+
+/// Names the controller and its object in all that is logged during a reconcile, at any level.
+pub(super) fn log_span(controller: &str, resource: &Resource, key: &Key) -> Span {
+    // Some kinds allow control characters in names, and terminals escape only fields that are strings.
+    tracing::error_span!("reconcile", controller, %resource, object = key.to_string())
 }
 
 /// A key is not reconciled before this time, unless its object changes.
@@ -102,10 +109,11 @@ impl Runner {
             let (item, waited) = self.queue.get_timed().await;
             let began = self.metrics.begin(waited, self.queue.len());
             let forgets = self.acting.env.has(InjectedBug::ForgetOwnWrites);
+            let span = log_span(self.controller.name, &item.resource, &item.key);
             if let Some(left) = self.held_for(&item) {
                 self.queue.add_after(item.clone(), left);
-            } else if forgets || self.expectations.met(&item, &self.acting.caches) {
-                self.look_or_set_aside(&item).await;
+            } else if forgets || span.in_scope(|| self.expectations.met(&item, &self.acting.caches)) {
+                self.look_or_set_aside(&item).instrument(span).await;
             } else {
                 self.queue.add_after(item.clone(), RECHECK);
             }
@@ -182,8 +190,7 @@ impl Runner {
                     }
                     None => {}
                 }
-                let controller = self.controller.name;
-                tracing::debug!(controller, key = %item.key, %failure, ?again, "a plan failed");
+                tracing::debug!(%failure, ?again, "a plan failed");
                 self.failures.lock().insert(item.clone(), failure);
             }
         }
@@ -195,7 +202,6 @@ mod tests {
     use std::convert::Infallible;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    use client::Key;
     use kube::client::Body;
     use serde_json::{Value, json};
 
@@ -294,6 +300,24 @@ mod tests {
         keep_waking(&queue, &["jobs 200/1", "jobs 403/1", "jobs 429/500", "jobs 429/400"]).await;
         let count = |code| REQUESTS.lock().iter().filter(|seen| **seen == code).count();
         assert_eq!([200, 403, 429].map(count), [1000, 16, 32]);
+    }
+
+    #[tokio::test]
+    async fn a_log_line_names_its_controller_and_object() {
+        static LOGGING: Controller = Controller {
+            reconcile: |_, _| {
+                tracing::warn!("it is odd");
+                Plan::default()
+            },
+            ..IDLE
+        };
+        let logs = ::testing::logs::Logs::capture("warn");
+        let (_, queue) = start(&LOGGING, |_| json!({}));
+        queue.add(Item::new(PODS, Key::new("a", "web")));
+
+        let limit = Duration::from_secs(60);
+        let spans = ::testing::eventually(limit, async || logs.spans_of("it is odd").ok_or("no line")).await;
+        assert_eq!(spans, json!([{"name": "reconcile", "controller": "test", "resource": "pods", "object": "a/web"}]));
     }
 
     #[tokio::test]

@@ -16,6 +16,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{Notify, broadcast, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument as _;
 
 use super::context::Context;
 use super::worker::{self, Desired};
@@ -282,12 +283,16 @@ impl Manager {
                 .send_modify(|desired| (desired.pod, desired.gone, desired.is_recalled) = (pod, gone, is_recalled));
             return;
         }
+
+        // The level is `error`, so that no filter shows a line without its span.
+        let namespace = crate::pod::namespace(&pod);
+        let span = tracing::error_span!("pod_worker", namespace, pod = crate::pod::name(&pod), uid = uid.as_str());
         let (sender, receiver) = watch::channel(Desired { pod, gone, eviction: None, is_recalled });
         let wake = Arc::new(Notify::new());
         let worker = worker::run(self.context.clone(), receiver, wake.clone(), self.shutdown.clone());
         self.workers.insert(uid.clone(), Handle { desired: sender, wake });
         self.tasks.spawn(FutureExt::boxed(async move {
-            worker.await;
+            worker.instrument(span).await;
             uid
         }));
     }

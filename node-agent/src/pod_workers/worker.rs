@@ -437,7 +437,7 @@ impl Worker {
             }
         }
         if said.phase != self.status.phase {
-            tracing::info!(pod = self.reporter.name(), phase = said.phase, "pod phase");
+            tracing::info!(phase = said.phase, "pod phase");
         }
     }
 
@@ -510,7 +510,7 @@ impl Worker {
         match self.context.runtime.remove_container(&self.uid, id).await {
             Ok(()) => true,
             Err(error) => {
-                tracing::warn!(%error, pod = self.uid, container = id, "cannot remove a container's record");
+                tracing::warn!(%error, container = id, "cannot remove a container's record");
                 false
             }
         }

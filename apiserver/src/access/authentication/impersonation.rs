@@ -47,7 +47,7 @@ pub(crate) async fn impersonate(
     headers: &HeaderMap,
 ) -> Result<Option<Impersonated>> {
     let Some(wanted) = wanted(headers)? else { return Ok(None) };
-    tracing::debug!(user = sender.name, acting_as = wanted.name, "impersonation");
+    tracing::debug!(acting_as = wanted.name, "impersonation");
 
     let Err(refusal) = Box::pin(require(authorizer, sender, &wanted.questions())).await else {
         return Ok(Some(Impersonated { user: Arc::new(wanted.user()), constraint: None }));

@@ -57,7 +57,7 @@ impl Worker {
                 Ok(None) => {}
                 Err(error) if crate::base::api_errors::is_unauthorized(&error) => return false,
                 Err(error) => {
-                    tracing::warn!(%error, pod = self.uid, "cannot read the node to admit a pod");
+                    tracing::warn!(%error, "cannot read the node to admit a pod");
                     return false;
                 }
             }

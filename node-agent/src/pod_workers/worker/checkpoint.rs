@@ -56,8 +56,7 @@ pub(super) async fn open(context: &Context, desired: &Desired) -> (Record, Optio
         && !runs
         && let Some(why) = reason_to_hold(context, pod).await
     {
-        let (name, namespace) = (crate::pod::name(pod), namespace(pod));
-        tracing::warn!(pod = name, namespace, why, "this pod starts only when a master responds");
+        tracing::warn!(why, "this pod starts only when a master responds");
         record.is_held = true;
     }
     let unreported: Option<PodStatus> = context.checkpoint.get(uid, UNREPORTED).await;

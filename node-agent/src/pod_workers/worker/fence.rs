@@ -85,8 +85,7 @@ impl Worker {
     fn note_fence(&mut self, pod: &Pod, state: FenceState) {
         self.fence.confirmed &= state == FenceState::Armed;
         if state == FenceState::Expired && !std::mem::replace(&mut self.fence.expired, true) {
-            let (namespace, pod) = (self.reporter.namespace(), self.reporter.name());
-            tracing::warn!(pod, namespace, "the fence killed the pod: the node could not renew its lease in time");
+            tracing::warn!("the fence killed the pod: the node could not renew its lease in time");
         }
         let is_reported = pod.status.as_ref().is_some_and(|status| status.start_time.is_some());
         if state == FenceState::Unsupported && is_reported && !says(pod, "True") {
@@ -118,7 +117,7 @@ impl Worker {
         if state == FenceState::Armed
             && let Err(error) = self.context.runtime.disarm_fence(&self.uid).await
         {
-            tracing::warn!(%error, pod = self.uid, "cannot disarm the fence of a pod");
+            tracing::warn!(%error, "cannot disarm the fence of a pod");
             return Permit::Hold;
         }
         Permit::All
@@ -146,7 +145,7 @@ impl Worker {
         if !self.fence.confirmed {
             let Some(deadline) = self.context.fences.deadline() else { return Permit::Hold };
             if let Err(error) = self.context.runtime.arm_fence(&self.uid, deadline).await {
-                tracing::warn!(%error, pod = self.uid, "cannot arm the fence of a pod");
+                tracing::warn!(%error, "cannot arm the fence of a pod");
                 return Permit::Hold;
             }
         } else if says(pod, "True") {
@@ -190,7 +189,7 @@ impl Worker {
             }
             // A conflict is usual, and the lease task logs a lost connection.
             failure => {
-                tracing::debug!(?failure, pod = self.uid, "cannot write the fence condition of a pod");
+                tracing::debug!(?failure, "cannot write the fence condition of a pod");
                 false
             }
         }

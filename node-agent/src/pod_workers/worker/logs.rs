@@ -62,7 +62,7 @@ impl Worker {
 
     async fn attempt(&self, what: &str, work: impl FnOnce() -> std::io::Result<()> + Send + 'static) {
         if let Ok(Err(error)) = tokio::task::spawn_blocking(work).await {
-            tracing::warn!(%error, pod = self.uid, "cannot {what}");
+            tracing::warn!(%error, "cannot {what}");
         }
     }
 }

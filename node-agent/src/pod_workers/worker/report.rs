@@ -87,7 +87,7 @@ impl Reporter {
             Err(kube::Error::Api(answer)) if answer.code == 404 => Reported::Accepted,
             Err(error) if is_unauthorized(&error) => Reported::Refused,
             Err(error) => {
-                tracing::warn!(%error, pod = target.name, namespace = target.namespace, "cannot report a pod's status");
+                tracing::warn!(%error, "cannot report a pod's status");
                 Reported::Refused
             }
         }
@@ -101,7 +101,7 @@ impl Reporter {
             Err(kube::Error::Api(answer)) if matches!(answer.code, 404 | 409) => true,
             Err(error) if is_unauthorized(&error) => false,
             Err(error) => {
-                tracing::warn!(%error, pod = target.name, namespace = target.namespace, "cannot remove a pod's object");
+                tracing::warn!(%error, "cannot remove a pod's object");
                 false
             }
         }

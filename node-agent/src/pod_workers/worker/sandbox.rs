@@ -85,7 +85,7 @@ impl Worker {
         match self.context.runtime.remove_pod_sandbox(&self.uid).await {
             Ok(()) => true,
             Err(error) => {
-                tracing::warn!(%error, pod = self.uid, "cannot remove a lost sandbox");
+                tracing::warn!(%error, "cannot remove a lost sandbox");
                 false
             }
         }
@@ -99,7 +99,7 @@ impl Worker {
                 true
             }
             Err(message) => {
-                tracing::warn!(pod = self.uid, message, "cannot clean up after a pod");
+                tracing::warn!(error = message, "cannot clean up after a pod");
                 false
             }
         }

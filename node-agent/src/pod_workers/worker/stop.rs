@@ -6,6 +6,7 @@ use futures_util::FutureExt;
 use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
+use tracing::Instrument as _;
 
 use super::Worker;
 use crate::pod::lifecycle;
@@ -50,7 +51,7 @@ impl Worker {
     ) {
         let runtime = self.context.runtime.clone();
         let (uid, events) = (self.uid.clone(), self.events.clone());
-        self.stopping.spawn(FutureExt::boxed(async move {
+        let stop = async move {
             let begun = Instant::now();
             if let Some(place) = &hook
                 && let Some(handler) = lifecycle::pre_stop(&place.container)
@@ -67,8 +68,9 @@ impl Worker {
                 grace = grace.saturating_sub(begun.elapsed()).max(lifecycle::GRACE_MIN);
             }
             if let Err(error) = runtime.stop_container(&uid, &id, grace).await {
-                tracing::debug!(%error, pod = uid, container = id, "cannot stop a container");
+                tracing::debug!(%error, container = id, "cannot stop a container");
             }
-        }));
+        };
+        self.stopping.spawn(FutureExt::boxed(stop.in_current_span()));
     }
 }

@@ -132,7 +132,7 @@ impl Worker {
         }
         // The pod can run without this, and the next refresh tries again.
         if let Err(error) = self.context.volumes.show(pod, &self.volumes.directories).await {
-            tracing::warn!(%error, pod = self.uid, "cannot show a pod's volumes in /var/lib/kubelet/pods");
+            tracing::warn!(%error, "cannot show a pod's volumes in /var/lib/kubelet/pods");
         }
         all_ready
     }
