@@ -23,6 +23,7 @@ mod node_address;
 pub mod node_routes;
 mod notifications;
 pub mod observations;
+pub mod peer_health;
 mod places;
 mod probe;
 mod reconcile;
@@ -181,22 +182,14 @@ pub struct PodNetwork {
     tunnelled: Mutex<BTreeSet<std::net::Ipv4Addr>>,
     /// Starts a pass at once.
     pub(crate) routes_in_doubt: Notify,
-    /// The names of nodes that have stopped responding. The service proxy avoids their endpoints.
-    pub(crate) silent_nodes: watch::Sender<BTreeSet<String>>,
-    /// Those of them that have not begun to reply again.
-    pub(crate) mute_nodes: watch::Sender<BTreeSet<String>>,
+    peer_health: watch::Sender<BTreeMap<String, peer_health::PeerHealth>>,
     observations: watch::Sender<observations::Observations>,
-    /// The nodes on which the leader has given its verdict.
-    pub(crate) lost_nodes: watch::Sender<BTreeSet<observations::LostNode>>,
-    /// The nodes that lose packets, and whether this one does.
-    impaired_peers: watch::Sender<Vec<impairment::ImpairedPeer>>,
+    /// Whether this node's own link loses packets.
     pub(crate) is_impaired: AtomicBool,
     /// Whether the kernel had no pod network when this agent started, in a cluster with other nodes. The probes reset it.
     pub(crate) has_booted: AtomicBool,
     /// Locked until the probes can start. After a boot, the routes to other nodes wait for that.
     pub(crate) probes_starting: tokio::sync::Mutex<()>,
-    /// Just after a boot: the nodes that have not reported on their pods yet. The service proxy prefers the endpoints of others.
-    pub(crate) unheard_nodes: watch::Sender<BTreeSet<String>>,
     /// Why the other nodes cannot be probed, so that none is found silent. The monitor reports it.
     pub(crate) probe_failure: Mutex<Option<String>>,
     /// What this node and its neighbours know of their pods' readiness, and the API may not.
@@ -259,15 +252,11 @@ impl PodNetwork {
             targets: watch::Sender::default(),
             tunnelled: Mutex::new(targets::tunnelled(&settings.run_dir)),
             routes_in_doubt: Notify::new(),
-            silent_nodes: watch::Sender::new(BTreeSet::new()),
-            mute_nodes: watch::Sender::default(),
+            peer_health: watch::Sender::default(),
             observations: watch::Sender::default(),
-            lost_nodes: watch::Sender::default(),
-            impaired_peers: watch::Sender::default(),
             is_impaired: AtomicBool::new(false),
             has_booted: AtomicBool::new(false),
             probes_starting: tokio::sync::Mutex::default(),
-            unheard_nodes: watch::Sender::default(),
             probe_failure: Mutex::default(),
             pod_health: watch::Sender::default(),
             pod_cidrs: watch::Sender::default(),

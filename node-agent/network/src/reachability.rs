@@ -22,6 +22,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use crate::load_balancer::NodeState;
 use crate::network::cidr::Cidr;
 use crate::network::observations::Observations;
+use crate::network::peer_health::Reach;
 use crate::network::targets::source_range;
 use crate::network::{NetworkError, PodNetwork};
 use detector::{Action, Detector, REPORTED_TO_MAX, TICK};
@@ -66,14 +67,12 @@ pub(crate) async fn keep_watching(network: &PodNetwork, node_name: &str, is_unwa
         let sockets = early.take().filter(|(cidr, _)| *cidr == own).map(|(_, sockets)| sockets);
         let result = tokio::select! {
             result = watch(network, own, sockets, node_name, is_unwatched) => result,
-            result = repair(network, own) => result,
+            () = repair(network, own) => Ok(()),
             () = network.advise_ingress_proxies() => Ok(()),
         };
         network.set_impaired(Vec::new(), false);
         network.set_observations(Observations::default());
-        network.silent_nodes.send_modify(|silent| silent.clear());
-        network.mute_nodes.send_modify(|mute| mute.clear());
-        network.unheard_nodes.send_modify(|unheard| unheard.clear());
+        network.update_peers([], |_, health| (health.reach, health.is_unheard) = (Reach::Reachable, false));
         network.pod_health.send_modify(|known| known.retain(|node, _| node == node_name));
         let error = result.err().map(|error| error.to_string());
         let before = std::mem::replace(&mut *network.probe_failure.lock(), error.clone());
@@ -102,24 +101,24 @@ fn doubt_all_after_a_boot(network: &PodNetwork) -> bool {
     let nodes: BTreeSet<String> = network.targets.borrow().peers.iter().map(|peer| peer.node.clone()).collect();
     let doubts = network.has_booted.swap(false, Ordering::Relaxed) && nodes.len() < REPORTED_TO_MAX;
     if doubts {
-        network.unheard_nodes.send_replace(nodes);
+        network.update_peers(nodes.clone(), |node, health| health.is_unheard = nodes.contains(node));
     }
     doubts
 }
 
 /// The silence may come from another program that has removed the namespace's link or route.
-async fn repair(network: &PodNetwork, own: Cidr) -> Result<(), NetworkError> {
-    let mut silent = network.silent_nodes.subscribe();
+async fn repair(network: &PodNetwork, own: Cidr) {
     let mut pause = Duration::ZERO;
-    while silent.wait_for(|silent| !silent.is_empty()).await.is_ok() {
+    loop {
+        network.unreachable_peers_differ(&BTreeSet::new()).await;
+        let silent = network.unreachable_peers();
         if let Err(error) = network.probe_namespace(own).await {
             tracing::debug!(%error, "cannot restore the link of the probe namespace");
         }
         tokio::time::sleep(REPAIR.first).await;
-        let has_changed = tokio::time::timeout(pause, silent.changed()).await.is_ok();
+        let has_changed = tokio::time::timeout(pause, network.unreachable_peers_differ(&silent)).await.is_ok();
         pause = if has_changed { Duration::ZERO } else { REPAIR.next(pause) };
     }
-    Ok(())
 }
 
 /// Returns when the node is alone, or has another pod CIDR than `own`.
@@ -180,7 +179,7 @@ async fn watch(
             }
             Event::Impatience => {
                 is_in_doubt = false;
-                network.unheard_nodes.send_modify(|unheard| unheard.clear());
+                network.update_peers([], |_, health| health.is_unheard = false);
             }
             Event::Tick(due) => {
                 hear_echoes(&mut detector);
@@ -206,23 +205,19 @@ fn act(network: &PodNetwork, sockets: &Sockets, action: Action) {
         Action::Send(to, message) => sockets.send(to, &message),
         Action::SendThroughTunnel(target, message) => sockets.send_through_tunnel(&target, &message),
         Action::Heard(node) => {
-            network.unheard_nodes.send_if_modified(|unheard| unheard.remove(&node));
+            network.update_peer(&node, |health| health.is_unheard = false);
         }
         Action::Pods(node, pods) => network.set_pod_health(&node, pods),
-        Action::Unreachable(node) => {
-            tracing::warn!(node, "{NODE_UNREACHABLE}");
-            network.silent_nodes.send_if_modified(|silent| silent.insert(node));
-        }
-        Action::Reachable(node) => {
-            tracing::info!(node, "a node is reachable again");
-            network.silent_nodes.send_if_modified(|silent| silent.remove(&node));
-        }
-        Action::Replies(node, replies) => {
-            network.mute_nodes.send_if_modified(|mute| if replies { mute.remove(&node) } else { mute.insert(node) });
+        Action::Reach(node, reach) => {
+            let before = network.update_peer(&node, |health| health.reach = reach);
+            if reach == Reach::Reachable {
+                tracing::info!(node, "a node is reachable again");
+            } else if before.reach == Reach::Reachable {
+                tracing::warn!(node, "{NODE_UNREACHABLE}");
+            }
         }
         Action::Forget(node) => {
-            network.mute_nodes.send_if_modified(|mute| mute.remove(&node));
-            network.silent_nodes.send_if_modified(|silent| silent.remove(&node));
+            network.update_peer(&node, |health| health.reach = Reach::Reachable);
             network.pod_health.send_if_modified(|known| known.remove(&node).is_some());
         }
         Action::Observed(observations) => network.set_observations(observations),

@@ -41,6 +41,7 @@ use tokio_util::sync::CancellationToken;
 use crate::dns::Zone;
 use crate::load_balancer::Balancers;
 use crate::network::PodNetwork;
+use crate::network::peer_health::{PeerHealth, nodes_that};
 use crate::network::veth::hex;
 use crate::pod_health;
 use crate::services::{Services, cluster_ips};
@@ -173,8 +174,7 @@ fn place(inputs: &Inputs) -> Place {
     let pod_cidrs = inputs.node.borrow().as_ref().and_then(|node| node.spec.as_ref()?.pod_cidrs.clone());
     let peers = inputs.network.peer_cidrs.borrow().clone();
     let others = peers.iter().filter_map(|(cidr, _)| Cidr::new(cidr.network(), cidr.prefix()));
-    let mut doubted_nodes = inputs.network.unheard_nodes.borrow().clone();
-    doubted_nodes.extend(inputs.network.impaired_peers().borrow().iter().map(|peer| peer.node.clone()));
+    let health = inputs.network.peer_health().borrow().clone();
     Place {
         pod_cidrs: pod_cidrs.iter().flatten().filter_map(|text| text.parse().ok()).chain(others).collect(),
         peers: peers.iter().map(|(_, address)| *address).collect(),
@@ -182,8 +182,8 @@ fn place(inputs: &Inputs) -> Place {
         addresses: inputs.network.node_addresses(),
         node_port_addresses: inputs.network.node_port_addresses.borrow().clone(),
         zone,
-        silent_nodes: inputs.network.silent_nodes.borrow().clone(),
-        doubted_nodes,
+        silent_nodes: nodes_that(&health, PeerHealth::is_unreachable),
+        doubted_nodes: nodes_that(&health, |it| it.is_unheard || it.impairment.is_some()),
         pod_health: inputs.network.pod_health.borrow().clone(),
         kubelet_port: inputs.kubelet_port,
         dns_port: Some(inputs.dns_port).filter(|port| *port != 0),
@@ -193,9 +193,9 @@ fn place(inputs: &Inputs) -> Place {
 /// Keeps `sender` up to date until it is dropped.
 async fn follow_place(inputs: &Inputs, sender: watch::Sender<Place>) {
     let (mut node, mut pods) = (inputs.node.clone(), inputs.network.pod_health.subscribe());
-    let (mut addresses, mut silent) = (inputs.network.node_ips.subscribe(), inputs.network.silent_nodes.subscribe());
-    let (mut peers, mut unheard) = (inputs.network.peer_cidrs.subscribe(), inputs.network.unheard_nodes.subscribe());
-    let mut impaired = inputs.network.impaired_peers();
+    let mut addresses = inputs.network.node_ips.subscribe();
+    let mut peers = inputs.network.peer_cidrs.subscribe();
+    let mut health = inputs.network.peer_health();
     let mut node_port_addresses = inputs.network.node_port_addresses.subscribe();
     loop {
         let now = place(inputs);
@@ -204,9 +204,7 @@ async fn follow_place(inputs: &Inputs, sender: watch::Sender<Place>) {
             Ok(()) = node.changed() => {}
             _ = addresses.changed() => {}
             _ = node_port_addresses.changed() => {}
-            _ = silent.changed() => {}
-            _ = unheard.changed() => {}
-            _ = impaired.changed() => {}
+            _ = health.changed() => {}
             _ = peers.changed() => {}
             _ = pods.changed() => {}
         }

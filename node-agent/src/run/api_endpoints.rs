@@ -123,13 +123,13 @@ async fn pass_on(
     mut listed: Slices,
     translated: mpsc::Sender<Change<EndpointSlice>>,
 ) {
-    let (mut changes, mut impaired) = (masters.changes(), network.impaired_peers());
+    let (mut changes, mut health) = (masters.changes(), network.peer_health());
     let mut view = View::of(&masters, &network);
     let mut api: Option<EndpointSlice> = None;
     let mut resets = BTreeMap::new();
     loop {
         let news = async {
-            tokio::select! { it = changes.changed() => it, it = impaired.changed() => it }
+            tokio::select! { it = changes.changed() => it, it = health.changed() => it }
         };
         let next = tokio::select! {
             change = listed.recv() => change,

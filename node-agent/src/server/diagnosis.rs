@@ -33,6 +33,6 @@ async fn serve(State((config, settings, network)): State<(Arc<Config>, Value, Ar
         let (_, certificate) = x509_parser::parse_x509_certificate(&der).ok()?;
         jiff::Timestamp::from_second(certificate.validity().not_after.timestamp()).ok()
     });
-    let (now, impaired) = (apimachinery::clock::now(), network.impaired_peers().borrow().clone());
+    let (now, impaired) = (apimachinery::clock::now(), network.impaired_peers());
     Json(json!({ "time": now, "certificateExpires": expires, "settings": settings, "impairedPeers": impaired }))
 }

@@ -79,7 +79,8 @@ pub fn run(inputs: Inputs) -> BoxFuture<'static, ()> {
 
 async fn supervise(inputs: Arc<Inputs>) {
     let balancers = inputs.balancers.clone();
-    let (mut node_ips, mut silent) = (inputs.network.node_ips.subscribe(), inputs.network.silent_nodes.subscribe());
+    let network = inputs.network.clone();
+    let mut node_ips = network.node_ips.subscribe();
     let mut supervisor = Supervisor {
         inputs,
         contact: (false, Instant::now()),
@@ -93,6 +94,7 @@ async fn supervise(inputs: Arc<Inputs>) {
         if is_due {
             (next_recheck, supervisor.interfaces) = (Instant::now() + RECHECK, None);
         }
+        let unreachable = network.unreachable_peers();
         let is_excluded = supervisor.is_excluded();
         supervisor.check_host_ports(is_excluded, is_due);
         // An agent that claimed an address before its network is ready would lose it to a better node at each restart.
@@ -105,7 +107,7 @@ async fn supervise(inputs: Arc<Inputs>) {
         tokio::select! {
             () = balancers.0.updated.notified() => {}
             Ok(()) = node_ips.changed() => {}
-            Ok(()) = silent.changed() => {}
+            () = network.unreachable_peers_differ(&unreachable) => {}
             () = tokio::time::sleep(if is_idle { RECHECK } else { PERIOD }) => {}
         }
     }
@@ -167,7 +169,7 @@ impl Supervisor {
             Preference::Full
         };
         let challenge_max = if is_in_contact && is_settled { Preference::Full } else { Preference::Degraded };
-        let (mut standings, unreachable) = (BTreeMap::new(), self.inputs.network.silent_nodes.borrow().clone());
+        let (mut standings, unreachable) = (BTreeMap::new(), self.inputs.network.unreachable_peers());
         for service in self.inputs.balancers.0.state.lock().pooled.values() {
             for (address, nodes) in &service.addresses {
                 let has_endpoint = nodes.contains(&self.inputs.node_name);
@@ -219,7 +221,7 @@ impl Supervisor {
 
     /// The orders for a link, without addresses.
     fn first_orders(&self, interfaces: &Interfaces, link: &Link) -> Orders {
-        let unreachable = self.inputs.network.silent_nodes.borrow().clone();
+        let unreachable = self.inputs.network.unreachable_peers();
         Orders { own: interfaces.addresses(link), addresses: BTreeMap::new(), unreachable }
     }
 

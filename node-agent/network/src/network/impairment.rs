@@ -11,7 +11,6 @@ use std::time::Duration;
 use client::exposition::Exposition;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
 
 use super::{Cidr, PodNetwork, netns};
 
@@ -45,14 +44,14 @@ pub struct ImpairedPeer {
 }
 
 impl PodNetwork {
-    /// The nodes that this one avoids although they respond.
-    pub fn impaired_peers(&self) -> watch::Receiver<Vec<ImpairedPeer>> {
-        self.impaired_peers.subscribe()
+    /// The nodes that this one avoids although they respond, in the order of their names.
+    pub fn impaired_peers(&self) -> Vec<ImpairedPeer> {
+        self.peer_health.borrow().values().filter_map(|health| health.impairment.clone()).collect()
     }
 
     /// The pod CIDRs of those nodes, each with its node's address.
     pub fn impaired_ranges(&self) -> Vec<(Cidr, IpAddr)> {
-        let impaired = self.impaired_peers.borrow().clone();
+        let impaired = self.impaired_peers();
         self.ranges_of(|node| impaired.iter().any(|it| it.node == node))
     }
 
@@ -62,13 +61,18 @@ impl PodNetwork {
         peers.map(|peer| (peer.cidr, peer.address)).collect()
     }
 
-    pub(crate) fn set_impaired(&self, peers: Vec<ImpairedPeer>, is_own_link_impaired: bool) {
+    pub(crate) fn set_impaired(&self, mut peers: Vec<ImpairedPeer>, is_own_link_impaired: bool) {
         self.is_impaired.store(is_own_link_impaired, Ordering::Relaxed);
-        if *self.impaired_peers.borrow() == peers {
+        peers.sort_by(|a, b| a.node.cmp(&b.node));
+        let before = self.impaired_peers();
+        if before == peers {
             return;
         }
+
         PUBLISHED.lock().clone_from(&peers);
-        let before = self.impaired_peers.send_replace(peers.clone());
+        self.update_peers(peers.iter().map(|peer| peer.node.clone()), |node, health| {
+            health.impairment = peers.iter().find(|peer| peer.node == node).cloned();
+        });
         for (these, those, lossy) in [(&peers, &before, true), (&before, &peers, false)] {
             for peer in these.iter().filter(|peer| those.iter().all(|it| it.node != peer.node)) {
                 // `kontiki chaos` reads these fields.
@@ -79,8 +83,8 @@ impl PodNetwork {
 
     /// Ingress proxies connect to pods without the service proxy, so they are told which ranges to avoid. Runs until it is dropped.
     pub(crate) async fn advise_ingress_proxies(&self) {
-        let mut peers = self.impaired_peers();
-        while peers.wait_for(|peers| !peers.is_empty()).await.is_ok() {
+        let mut peers = self.peer_health();
+        while peers.wait_for(|peers| peers.values().any(|health| health.impairment.is_some())).await.is_ok() {
             let ranges = Vec::from_iter(self.impaired_ranges().iter().map(|(cidr, _)| cidr.to_string())).join(" ");
             let namespaces = self.settings.run_dir.join("netns");
             let advise_all = move || {

@@ -128,7 +128,7 @@ async fn probe_regularly(inputs: Arc<Inputs>) {
 
 /// The peers that have a route, and that the regular probes do not reach in full.
 fn failing(network: &PodNetwork, peers: &[Peer]) -> BTreeMap<Cidr, Outcome> {
-    let silent = network.silent_nodes.borrow();
+    let silent = network.unreachable_peers();
     let observations = network.observations.borrow();
     let outcome = |peer: &Peer| match silent.contains(&peer.node) {
         true => Some((peer.cidr, Outcome::Lost)),

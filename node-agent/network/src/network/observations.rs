@@ -48,15 +48,18 @@ impl PodNetwork {
 
     /// Reads the verdicts from a change of the Nodes.
     pub(crate) fn take_verdicts(&self, change: &Change<Node>) {
-        let mut lost = self.lost_nodes.borrow().clone();
         match change {
-            Change::Reset(nodes) => lost = nodes.iter().filter_map(LostNode::of).collect(),
+            Change::Reset(nodes) => {
+                let lost = Vec::from_iter(nodes.iter().filter_map(LostNode::of));
+                self.update_peers(lost.iter().map(|it| it.0.clone()), |node, health| {
+                    health.verdict = lost.iter().find(|it| it.name() == node).cloned();
+                });
+            }
             Change::Applied(node) | Change::Deleted(node) => {
-                lost.retain(|it| node.metadata.name.as_deref() != Some(it.name()));
-                lost.extend(LostNode::of(node).filter(|_| matches!(change, Change::Applied(_))));
+                let verdict = LostNode::of(node).filter(|_| matches!(change, Change::Applied(_)));
+                self.update_peer(node.metadata.name.as_deref().unwrap_or_default(), |health| health.verdict = verdict);
             }
         }
-        self.lost_nodes.send_if_modified(|known| std::mem::replace(known, lost) != *known);
     }
 }
 

@@ -15,6 +15,7 @@ use super::message::{Message, Token, Tokens};
 use super::schedule::Schedule;
 use crate::network::impairment::ImpairedPeer;
 use crate::network::observations::Observations;
+use crate::network::peer_health::Reach;
 use crate::network::targets::Target;
 use crate::pod_health::ReadinessOverrides;
 
@@ -48,10 +49,7 @@ pub(super) enum Action {
     Echo(IpAddr, Token, u32),
     Send(IpAddr, Message),
     SendThroughTunnel(Target, Message),
-    Unreachable(String),
-    Reachable(String),
-    /// Whether the node replies at all. It does so for a while before it is [`Action::Reachable`].
-    Replies(String, bool),
+    Reach(String, Reach),
     /// The node has sent its first report. Any [`Action::Pods`] for it comes first.
     Heard(String),
     /// What is believed of a node's pods.
@@ -76,15 +74,6 @@ enum Packet {
     /// A request for a report. It also passes a firewall that drops echo requests.
     Request,
     TunnelTest,
-}
-
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Reach {
-    #[default]
-    Reachable,
-    Silent,
-    /// It has replied again since this tick, and is still avoided.
-    Returning(u64),
 }
 
 /// What is known of another node.
@@ -284,12 +273,12 @@ impl Detector {
             // The machine may have booted. Without its agent and without a master, nobody would know that its pods are gone.
             _ if is_kernel && self.is_unwatched => {
                 state.reach = Reach::Silent;
-                self.actions.push(Action::Replies(target.node.clone(), false));
+                self.actions.push(Action::Reach(target.node.clone(), state.reach));
                 self.schedule.doubted.members.remove(&address);
             }
             Reach::Silent => {
                 state.reach = Reach::Returning(self.now);
-                self.actions.push(Action::Replies(target.node.clone(), true));
+                self.actions.push(Action::Reach(target.node.clone(), state.reach));
                 self.schedule.doubted.members.insert(address);
                 self.hint_if_close(address);
             }
@@ -297,7 +286,7 @@ impl Detector {
                 let has_joined = state.round_trip.is_none() && !self.is_unwatched;
                 if has_joined || self.now - since >= RETURN {
                     state.reach = Reach::Reachable;
-                    self.actions.push(Action::Reachable(target.node.clone()));
+                    self.actions.push(Action::Reach(target.node.clone(), state.reach));
                     if state.round_trip.is_some() {
                         self.losses.returned(address, self.now);
                     }
@@ -438,9 +427,8 @@ impl Detector {
         let Some((target, state)) = self.peers.get_mut(&address) else { return };
         let is_expired = !self.is_unwatched && self.now - state.reported > REPORT_VALID;
         if state.has_missed_too_many() && state.reach != Reach::Silent {
-            self.actions.push(Action::Replies(target.node.clone(), false));
+            self.actions.push(Action::Reach(target.node.clone(), Reach::Silent));
             if std::mem::replace(&mut state.reach, Reach::Silent) == Reach::Reachable {
-                self.actions.push(Action::Unreachable(target.node.clone()));
                 self.losses.failed(address, self.now);
                 self.hint_if_close(address);
             }

@@ -12,6 +12,7 @@ use tokio::task::spawn_blocking;
 use super::reset::{self, Connections};
 use crate::network::PodNetwork;
 use crate::network::observations::LostNode;
+use crate::network::peer_health::Reach;
 
 /// Each step is repeated, because the kernel rations the acknowledgements that it relies on.
 const ROUNDS: u32 = 3;
@@ -31,24 +32,22 @@ type Outages = BTreeMap<LostNode, Outage>;
 
 /// Runs until it is dropped. A lost node that this one still reaches keeps its connections.
 pub(crate) async fn run(table: &str, network: &PodNetwork) {
-    let mut lost = network.lost_nodes.subscribe();
-    let mut silent = network.mute_nodes.subscribe();
+    let mut health = network.peer_health();
     let mut outages = Outages::new();
     loop {
-        let silent_now = silent.borrow_and_update().clone();
-        let is_silent = |node: &LostNode| silent_now.contains(node.name());
+        let peers = health.borrow_and_update().clone();
+        let is_silent = |node: &LostNode| peers.get(node.name()).is_some_and(|it| it.reach == Reach::Silent);
+        let is_lost = |node: &LostNode| peers.get(node.name()).is_some_and(|it| it.verdict.is_some());
         outages.retain(|node, outage| is_silent(node) || outage.notifications < ROUNDS);
-        for node in lost.borrow_and_update().iter().filter(|node| is_silent(node)) {
+        for node in peers.values().filter_map(|it| it.verdict.as_ref()).filter(|node| is_silent(node)) {
             outages.entry(node.clone()).or_default();
         }
 
         let (mut away, mut back): (Vec<_>, Vec<_>) = outages.iter_mut().partition(|(node, _)| is_silent(node));
-        away.retain(|(node, outage)| outage.resets < ROUNDS && lost.borrow().contains(node));
+        away.retain(|(node, outage)| outage.resets < ROUNDS && is_lost(node));
         if away.is_empty() && back.is_empty() {
-            tokio::select! {
-                _ = lost.changed() => continue,
-                _ = silent.changed() => continue,
-            }
+            health.changed().await.ok();
+            continue;
         }
 
         notify_far_ends(&mut back).await;

@@ -140,14 +140,18 @@ impl Cluster {
                         self.replies[self.delay].push((from, address, token));
                     }
                 }
-                Action::Replies(node, replies) => self.node(from).replies.extend([(node, replies)]),
                 Action::Observed(observations) => self.node(from).observations = observations,
                 Action::Send(to, message) if self.passes(from, number(to)) => self.deliver(from, number(to), &message),
                 Action::SendThroughTunnel(to, message) if !self.without_vxlan.contains(&from) => {
                     self.deliver(from, number(to.address), &message);
                 }
-                Action::Unreachable(node) => self.suspicions += usize::from(self.node(from).avoids.insert(node)),
-                Action::Reachable(node) | Action::Forget(node) => self.node(from).avoids.retain(|it| *it != node),
+                Action::Reach(node, Reach::Reachable) | Action::Forget(node) => {
+                    self.node(from).avoids.retain(|it| *it != node)
+                }
+                Action::Reach(node, reach) => {
+                    self.node(from).replies.insert(node.clone(), reach != Reach::Silent);
+                    self.suspicions += usize::from(self.node(from).avoids.insert(node));
+                }
                 Action::Pods(node, pods) => self.node(from).pods.extend([(node, pods)]),
                 Action::Tunnel(to) => self.tunnels.extend([(from, number(to.address))]),
                 Action::Send(..) | Action::SendThroughTunnel(..) | Action::CheckRoutes | Action::Heard(_) => {}

@@ -7,6 +7,7 @@ use testing::eventually_blocking;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::*;
+use crate::network::peer_health::nodes_that;
 use crate::pod_health::{PodId, ReadinessOverrides};
 
 /// Runs the probes of a node, and the passes and resets that follow from them, until the guard is dropped.
@@ -29,7 +30,7 @@ fn watch(node: &Node) -> DropGuard {
 
 fn await_avoided(node: &Node, names: &[&str]) {
     eventually_blocking(TIMEOUT, || {
-        let silent = node.network.silent_nodes.borrow();
+        let silent = node.network.unreachable_peers();
         silent.iter().eq(names.iter().copied()).then_some(()).ok_or_else(|| format!("{silent:?}"))
     });
 }
@@ -147,7 +148,7 @@ fn only_a_booted_node_doubts_the_others_until_they_report_or_for_a_while() {
     let [a, _, c] = &cluster.nodes;
     let await_unheard = |names: &[&str]| {
         eventually_blocking(TIMEOUT, || {
-            let unheard = a.network.unheard_nodes.borrow();
+            let unheard = nodes_that(&a.network.peer_health().borrow(), |it| it.is_unheard);
             unheard.iter().eq(names.iter().copied()).then_some(()).ok_or_else(|| format!("{unheard:?}"))
         });
     };
