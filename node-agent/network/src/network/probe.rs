@@ -3,7 +3,7 @@
 //! The agent holds two network namespaces without processes, connected like pods, at the two addresses of the pod CIDR that no pod
 //! gets: the second and the last. A probe is a UDP datagram from the first namespace to a closed port in the second namespace of
 //! some node, whose kernel responds with an ICMP error. So it passes the routes and packet filters that pod traffic passes, and
-//! nothing has to listen. A node without these namespaces (its agent is stopped, or of an older release) responds "host
+//! nothing has to listen. A node without these namespaces (its agent is stopped) responds "host
 //! unreachable" itself, which shows the path to that node at least.
 
 use std::collections::BTreeMap;
