@@ -23,7 +23,6 @@ pub mod pod_resources;
 pub mod quantity;
 pub mod selector;
 pub mod size;
-pub mod storage_tasks;
 pub mod stored;
 pub mod structural;
 pub mod text;

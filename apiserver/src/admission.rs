@@ -216,7 +216,7 @@ pub(crate) async fn validate(change: &Change<'_>, object: &Object) -> Result<()>
         fence::admit(change, object)?;
         node_network::admit(change, object).await?;
         kontiki_kinds::admit(change, object).await?;
-        proxy_class::admit(change, object).await?;
+        proxy_class::admit(change, object)?;
         no_effect::warn(change, object);
         cluster_dns::warn(change, object);
         ingress_hosts::warn(change, object);

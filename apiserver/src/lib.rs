@@ -10,7 +10,6 @@
 
 mod access;
 mod admission;
-mod compat;
 mod config;
 mod controllers;
 mod discovery;

@@ -12,7 +12,6 @@ pub mod built_in;
 pub mod cache;
 pub mod changes;
 pub mod claim_users;
-mod compat;
 mod connection;
 pub mod control_plane;
 pub mod csi_translation;
@@ -41,7 +40,6 @@ pub mod work_queue;
 
 pub use balancer::Balancer;
 pub use cache::{Cache, Key};
-pub use compat::{local_storage, storage_tasks, volume_backup};
 pub use connection::{Dial, Socket};
 pub use event_recorder::EventRecorder;
 pub use kube_client::Identity;

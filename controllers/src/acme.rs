@@ -20,12 +20,12 @@ use self::ledger::{Ledger, Write, second, time};
 use self::requests::{Request, Requester};
 use self::secret::Leaf;
 use self::status::{Notice, Reason};
-use crate::compat::acme_ledger;
 use crate::framework::caches::resources::{ACME_CERTIFICATES, PODS, SECRETS};
 use crate::framework::caches::{Cached, Caches, Digest};
 use crate::ingress::manifests::PROXY_LABEL;
 use crate::ingress::proxy::Proxy;
 
+pub(crate) mod annotation;
 pub(crate) mod ledger;
 pub(crate) mod requests;
 pub(crate) mod secret;
@@ -101,9 +101,7 @@ pub(crate) fn survey(caches: &Caches, options: Option<&Options>, errors: &WriteE
         unrequested.iter().for_each(|name| status::retire(&mut ledger, name, now));
         let task = options.and_then(|options| survey.examine(caches, options, requests, &mut ledger, now));
         survey.tasks.extend(task);
-        if caches.has_kontiki_api() {
-            survey.writes.extend(ledger.writes().into_iter().take(WRITES_MAX));
-        }
+        survey.writes.extend(ledger.writes().into_iter().take(WRITES_MAX));
     }
     survey.tasks.sort_by_key(|task| (task.purpose == Purpose::Advice, task.ledger.last_order()));
     survey
@@ -113,11 +111,7 @@ pub(crate) fn survey(caches: &Caches, options: Option<&Options>, errors: &WriteE
 fn ledgers(caches: &Caches, errors: &WriteErrors, requesters: &mut [Requester]) -> BTreeMap<String, Ledger> {
     let asking = requesters.iter().filter(|requester| !requester.certificates.is_empty());
     let mut namespaces = BTreeSet::from_iter(asking.map(|requester| requester.metadata.namespace.clone()));
-    if caches.has_kontiki_api() {
-        namespaces.extend(acme_ledger::namespaces(caches));
-        namespaces
-            .extend(caches.of(&ACME_CERTIFICATES).list().iter().map(|it| it.object.header().namespace.to_string()));
-    }
+    namespaces.extend(caches.of(&ACME_CERTIFICATES).list().iter().map(|it| it.object.header().namespace.to_string()));
     let read = |namespace: &String| match errors.get(namespace) {
         Some((_, why)) => Err(why.clone()),
         None => Ledger::read(caches, namespace),

@@ -23,8 +23,8 @@ use serde_json::{Value, json};
 
 use crate::framework::caches::references::term;
 use crate::framework::caches::resources::{
-    CONFIG_MAPS, CUSTOM_RESOURCE_DEFINITIONS, DEPLOYMENTS, ENDPOINT_SLICES, NAMESPACES, NODES, PODS, ROLE_BINDINGS,
-    ROLES, SECRETS, SERVICE_ACCOUNTS, SERVICES,
+    CONFIG_MAPS, CUSTOM_RESOURCE_DEFINITIONS, DEPLOYMENTS, ENDPOINT_SLICES, NAMESPACES, NODES, ROLE_BINDINGS, ROLES,
+    SECRETS, SERVICE_ACCOUNTS, SERVICES,
 };
 use crate::framework::caches::{Cached, Caches, Lookup};
 use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest, Step};
@@ -32,7 +32,7 @@ use crate::framework::{Context, Controller, Item, Occurrence, Watch};
 use crate::ingress::challenges;
 use crate::ingress::class::NAME as CLASS;
 use crate::ingress::manifests::{MANAGED_BY_LABEL, NODES_ANNOTATION, Spec};
-use crate::ingress::proxy::{Proxy, changes_format, changes_release, deletion, event_subject};
+use crate::ingress::proxy::{Proxy, changes_release, deletion, event_subject};
 use crate::ingress::references::{CachedCluster, touched_terms};
 use crate::meta::{at_revision, fnv1a};
 
@@ -66,7 +66,6 @@ pub static CONTROLLER: Controller = Controller {
         Watch { resource: Some(CUSTOM_RESOURCE_DEFINITIONS), keys: of_definition },
         Watch { resource: Some(NAMESPACES), keys: of_namespace },
         Watch { resource: Some(NODES), keys: of_node },
-        Watch { resource: Some(PODS), keys: of_pod },
         Watch { resource: Some(SERVICES), keys: of_referenced },
         Watch { resource: Some(ENDPOINT_SLICES), keys: of_referenced },
         Watch { resource: Some(SECRETS), keys: of_referenced },
@@ -197,12 +196,6 @@ fn of_namespace(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
 fn of_node(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     if changes_release(occurrence) {
         wake_gateways(occurrence.caches, None, wake);
-    }
-}
-
-fn of_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
-    if changes_format(occurrence) {
-        of_owned(occurrence, wake);
     }
 }
 

@@ -18,12 +18,12 @@ use kontiki_api::host_claim::HostClaim;
 use serde_json::{Value, json};
 
 use self::class::{Class, Classes};
-use self::hosts::{Record, Writes};
+use self::hosts::Record;
 use self::manifests::Spec;
-use self::proxy::{Proxy, changes_format, changes_release, event_subject};
+use self::proxy::{Proxy, changes_release, event_subject};
 use self::references::{CachedCluster, touched_terms};
 use crate::framework::caches::resources::{
-    CONFIG_MAPS, DEPLOYMENTS, ENDPOINT_SLICES, HOST_CLAIMS, INGRESS_CLASSES, INGRESSES, NAMESPACES, NODES, PODS,
+    CONFIG_MAPS, DEPLOYMENTS, ENDPOINT_SLICES, HOST_CLAIMS, INGRESS_CLASSES, INGRESSES, NAMESPACES, NODES,
     ROLE_BINDINGS, ROLES, SECRETS, SERVICE_ACCOUNTS, SERVICES,
 };
 use crate::framework::caches::{Cached, Caches};
@@ -59,7 +59,6 @@ pub static CONTROLLER: Controller = Controller {
         Watch { resource: Some(INGRESSES), keys: of_ingress },
         Watch { resource: Some(INGRESS_CLASSES), keys: of_class },
         Watch { resource: Some(HOST_CLAIMS), keys: of_claim },
-        Watch { resource: Some(PODS), keys: of_pod },
         Watch { resource: Some(NAMESPACES), keys: of_namespace },
         Watch { resource: Some(NODES), keys: of_node },
         Watch { resource: Some(SERVICES), keys: of_referenced },
@@ -109,12 +108,6 @@ fn of_claim(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
         wake(proxy_item());
     }
     wake(Item::new(HOST_CLAIMS, occurrence.key.clone()));
-}
-
-fn of_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
-    if changes_format(occurrence) {
-        of_own(occurrence, wake);
-    }
 }
 
 /// In a new cluster, nothing else would cause the class to be created.
@@ -176,14 +169,13 @@ fn reconcile_proxies(context: &Context<'_>, classes: &Classes) -> Plan {
     let ingresses: Vec<Ingress> = ingresses.filter(|ingress| classes.proxy_of(ingress).is_some()).collect();
     let shared = Proxy { caches, key: proxy_key() };
     let table = caches.get(&SECRETS, &shared.secret_key(Kind::Routes, 0));
-    let record = Record::of(&shared, &ingresses);
+    let record = Record::of(caches);
     let is_edited = shared.is_edited();
     let is_idle = ingresses.is_empty() && table.is_none() && !is_edited && classes.separate().next().is_none();
     if is_idle || caches.is_disabled(Component::Ingress) {
         let separate = classes.separate().flat_map(|class| Proxy { caches, key: class.proxy() }.removal());
         plan.step(Concurrency::Together, shared.removal().into_iter().chain(separate).collect());
-        let Writes { before_table, after_table } = record.update(&Claims::default());
-        plan.step(Concurrency::Together, before_table.into_iter().chain(after_table).collect());
+        plan.step(Concurrency::Together, record.update(&Claims::default()));
         return plan;
     }
     let cluster = CachedCluster::new(caches);
@@ -198,8 +190,7 @@ fn reconcile_proxies(context: &Context<'_>, classes: &Classes) -> Plan {
         let may_conflict = matches!(&request.action, Action::Patch { resource, .. } if *resource == HOST_CLAIMS);
         PlannedRequest { on_failure: complaint.clone().filter(|_| !may_conflict), ..request }
     };
-    let Writes { before_table, after_table } = record.update(&translation.claims);
-    plan.step(Concurrency::SlowStart, before_table.into_iter().map(complain).collect());
+    plan.step(Concurrency::SlowStart, record.update(&translation.claims).into_iter().map(complain).collect());
     if translation.claims.has_releases() {
         plan.wake(RELEASE_PERIOD);
     }
@@ -222,7 +213,6 @@ fn reconcile_proxies(context: &Context<'_>, classes: &Classes) -> Plan {
         let user = newest(ingresses.iter().filter(|it| is_at(&spec.key, it)));
         serve(&mut plan, context, &spec, translate(&spec.key), user.as_ref());
     }
-    plan.step(Concurrency::SlowStart, after_table.into_iter().map(complain).collect());
     plan
 }
 

@@ -48,7 +48,7 @@
 //! | [`vac_protection`] | classes of volume attributes, claims, volumes | the finalizer of those that are used |
 //!
 //! The module `horizontal_pod_autoscaler` is pure too, but needs metrics and a history, so the runtime has a loop for it alone.
-//! It has another for [`acme`], which talks to a CA.
+//! It has another for [`acme`], which talks to a CA. The module `migration` converts old stored data before its controllers start.
 //!
 //! Imports go one way: `runtime` starts what `registry` lists, controllers use `shared`, and all of them use `framework`.
 //!
@@ -60,7 +60,6 @@ mod address_pool;
 pub mod attach_detach;
 pub mod cidr;
 pub mod cluster_role_aggregation;
-mod compat;
 pub mod cron_job;
 pub mod csr_cleaner;
 pub mod daemon_set;
@@ -82,6 +81,7 @@ mod limits_tests;
 pub mod load_balancer;
 pub mod local_storage;
 mod meta;
+mod migration;
 pub mod namespace;
 mod node_health;
 pub mod node_ipam;

@@ -41,7 +41,7 @@ use self::turns::Turns;
 use crate::framework::caches::local_volumes::{TERM, node_of, node_of_content};
 use crate::framework::caches::resources::{
     BACKUP_REHEARSALS, CSI_DRIVERS, CSI_STORAGE_CAPACITIES, NODE_STORAGES, NODES, PERSISTENT_VOLUME_CLAIMS,
-    PERSISTENT_VOLUMES, SECRETS, STORAGE_CLASSES, VOLUME_BACKUP_POLICIES, VOLUME_BACKUPS, VOLUME_SNAPSHOT_CLASSES,
+    PERSISTENT_VOLUMES, STORAGE_CLASSES, VOLUME_BACKUP_POLICIES, VOLUME_BACKUPS, VOLUME_SNAPSHOT_CLASSES,
     VOLUME_SNAPSHOT_CONTENTS, VOLUME_SNAPSHOTS,
 };
 use crate::framework::caches::{self, Caches, mentions};
@@ -62,7 +62,6 @@ pub static CONTROLLER: Controller = Controller {
         Watch { resource: Some(STORAGE_CLASSES), keys: of_class },
         Watch { resource: Some(CSI_DRIVERS), keys: of_driver },
         Watch { resource: Some(CSI_STORAGE_CAPACITIES), keys: of_capacity },
-        Watch { resource: Some(SECRETS), keys: of_tasks },
         Watch { resource: Some(NODE_STORAGES), keys: of_node_storage },
         Watch { resource: Some(VOLUME_BACKUP_POLICIES), keys: of_policy },
         Watch { resource: Some(VOLUME_BACKUPS), keys: of_backup },
@@ -267,12 +266,6 @@ fn of_class(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
         for claim in occurrence.caches.of(&PERSISTENT_VOLUME_CLAIMS).list() {
             wake(Item::new(VOLUME_BACKUP_POLICIES, Key::of(&claim.object)));
         }
-    }
-}
-
-fn of_tasks(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
-    if let Some(node) = occurrence.both().find_map(|secret| caches::storage_tasks::node_of(secret)) {
-        wake(node_item(node));
     }
 }
 

@@ -30,6 +30,7 @@ mod apply_plan;
 mod autoscaler;
 mod expectations;
 mod metrics;
+mod migration;
 mod routes;
 mod steady_clock;
 mod worker;
@@ -132,15 +133,12 @@ async fn note_first_quorum(caches: Caches, mut quorum: watch::Receiver<bool>, sh
     }
 }
 
-/// Acts under `term`. It returns only when a worker has broken, the feature level has risen or the clock was set, and is then called again.
+/// Acts under `term`. It returns only when a worker has broken or the clock was set, and is then called again.
 async fn act(config: &Config, caches: &Caches, term: u64) {
     let mut began_at = None;
     if !config.env.has(InjectedBug::ActByOldCaches) {
         began_at = config.source.request_bookmarks();
         catch_up(caches, began_at).await;
-    }
-    if caches.options().allows_kontiki_api() {
-        caches.enable_kontiki_api();
     }
     tracing::info!(term, "controllers started on this leader");
     let client = (config.client_for)(term);
@@ -168,6 +166,7 @@ async fn act(config: &Config, caches: &Caches, term: u64) {
         recorder
     };
     let recorder = recorder_of(IDENTITY.component, &mut tasks);
+    let migrations = migration::Migrations::new(&acting, &recorder);
     tasks.spawn(client::decode::record_events(recorder).boxed());
     let _leading = metrics::lead();
     let only = caches.options().only;
@@ -175,32 +174,21 @@ async fn act(config: &Config, caches: &Caches, term: u64) {
         let recorder = recorder_of(autoscaler::COMPONENT, &mut tasks);
         tasks.spawn(autoscaler::run(acting.clone(), recorder).boxed());
         let recorder = recorder_of(acme::COMPONENT, &mut tasks);
-        tasks.spawn(acme::run(acting.clone(), caches.options().acme.clone(), recorder).boxed());
+        let acme = acme::run(acting.clone(), caches.options().acme.clone(), recorder);
+        tasks.spawn(migrations.before(crate::migration::ACME, acme.boxed()));
     }
     let mut queues = Vec::new();
     for controller in ALL.iter().filter(|controller| only.is_none_or(|names| names.contains(&controller.name))) {
         let recorder = recorder_of(controller.component, &mut tasks);
         let queue = worker::queue(controller);
         let runner = worker::Runner::new(controller, acting.clone(), queue.clone(), recorder);
-        tasks.spawn(runner.run().boxed());
+        tasks.spawn(migrations.before(controller.name, runner.run().boxed()));
         queues.push((*controller, queue));
     }
     tasks.spawn(routes::run(caches.clone(), queues).boxed());
-    tasks.spawn(wait_for_higher_feature_level(caches.clone()).boxed());
     if let Some(Err(error)) = tasks.join_next().await {
         tracing::error!(%error, "a controller failed; restarting all controllers");
     }
-}
-
-/// Ends when an upgrade has been committed. The controllers then start again, and move their state as they look at every object.
-async fn wait_for_higher_feature_level(caches: Caches) {
-    while !caches.has_kontiki_api() {
-        if caches.options().allows_kontiki_api() {
-            return;
-        }
-        tokio::time::sleep(TICK).await;
-    }
-    std::future::pending().await
 }
 
 /// What the last leader did must be visible before anything is decided: else it would be done twice.

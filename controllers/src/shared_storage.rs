@@ -40,7 +40,8 @@ pub static CONTROLLER: Controller = Controller {
     watches: &[
         Watch { resource: Some(PERSISTENT_VOLUME_CLAIMS), keys: of_claim },
         Watch { resource: Some(PERSISTENT_VOLUMES), keys: of_volume },
-        Watch { resource: Some(SECRETS), keys: of_tasks },
+        // A class names the Secret with its key, so that cache must be listed first.
+        Watch { resource: Some(SECRETS), keys: |_, _| {} },
         Watch { resource: Some(NODE_STORAGES), keys: of_tasks },
         Watch { resource: Some(NODES), keys: of_node },
     ],

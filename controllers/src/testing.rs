@@ -133,6 +133,7 @@ pub(crate) fn parse_item(item: &str) -> Item {
 /// Every resource tests speak of, with its kind.
 fn table() -> Vec<(Resource, &'static str)> {
     vec![
+        (known::ACME_CERTIFICATES, "AcmeCertificate"),
         (known::CERTIFICATE_SIGNING_REQUESTS, "CertificateSigningRequest"),
         (known::POD_CERTIFICATE_REQUESTS, "PodCertificateRequest"),
         (known::CLUSTER_ROLES, "ClusterRole"),

@@ -3,19 +3,17 @@
 //! A controller runs the [`translation`] and publishes the resulting [`route_table`] in Secrets. The [`proxy`] gets it through
 //! [`table_watch`]. **The proxy knows only the route table, never an Ingress or a route object.**
 
-mod acme_terms;
+pub mod acme;
 pub mod address_range;
-mod compat;
 mod key_pair;
+pub mod migration;
 mod passwords;
 pub mod proxy;
 pub mod route_table;
 pub mod table_watch;
 pub mod translation;
 
-pub use compat::{acme, feed, table, translate};
-
-/// The controller of an IngressClass that has a proxy and an address of its own. Release 0.2.0 leaves such a class alone.
+/// The controller of an IngressClass that has a proxy and an address of its own.
 pub const SEPARATE_CONTROLLER: &str = "kontiki.io/separate-ingress-controller";
 /// The image of the proxy's pods. Each agent makes it from its own executable.
 pub const IMAGE: &str = "kontiki.io/kontiki:builtin";

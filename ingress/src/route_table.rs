@@ -4,7 +4,7 @@
 //! matches. Without one the response is 404. The rule's source ranges and guards are checked before its action runs.
 //!
 //! A [`Table`] holds no secret. It names the entries of [`Credentials`], which are published apart from it, so a proxy must
-//! expect a name that has not arrived. Masters and proxies of different releases exchange both; [`Format`] says how they may grow.
+//! expect a name that has not arrived. Masters and proxies of different releases exchange both; the module `format` says how they may grow.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 pub use self::credentials::{Certificate, Credentials};
-pub use self::format::Format;
+pub use self::format::FORMAT;
 pub(crate) use self::guard::Guard;
 
 mod credentials;
@@ -36,7 +36,7 @@ pub struct Configuration {
 impl Configuration {
     /// Makes the proxy give this response to its ACME challenge.
     pub fn add_challenge(&mut self, response: &str) {
-        self.credentials.challenges.insert(crate::acme_terms::token(response).to_owned(), response.to_owned());
+        self.credentials.challenges.insert(crate::acme::token(response).to_owned(), response.to_owned());
     }
 }
 

@@ -14,13 +14,14 @@ use client::{Balancer, HttpSource, Masters, Resource, Selection, Source, SourceE
 use futures_util::StreamExt;
 use http::{HeaderValue, Request, header};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
 
 use self::last_table::LastTable;
-use crate::route_table::format::{self, Content};
+use crate::route_table::format;
 use crate::route_table::parts::{self, Data, Kind};
 use crate::route_table::{Credentials, Table};
 
@@ -60,7 +61,7 @@ impl Snapshot {
     }
 }
 
-fn decode<T: Content>(json: Box<RawValue>) -> serde_json::Result<Arc<Received<T>>> {
+fn decode<T: DeserializeOwned>(json: Box<RawValue>) -> serde_json::Result<Arc<Received<T>>> {
     Ok(Arc::new(Received { content: format::decode(&json)?, json }))
 }
 
@@ -165,7 +166,7 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     /// Watches the first part, which the controller writes last.
-    async fn run<T: Content>(&self, on_change: impl Fn(Arc<Received<T>>)) {
+    async fn run<T: DeserializeOwned>(&self, on_change: impl Fn(Arc<Received<T>>)) {
         let secret = self.kind.secret(self.proxy, 0);
         let selection =
             Selection::all(SECRETS).in_namespace(self.namespace).with_fields(format!("metadata.name={secret}"));

@@ -17,11 +17,9 @@
 //! | `devices` | device plugins and DRA drivers |
 //! | `volumes` | volumes, their plugins and their backups |
 //! | `pod` | the rules for one pod, and its logs |
-//! | `compat` | what masters of 0.2.0 need |
 //! | `base` | settings, contact with the masters, the checkpoint, metrics and gRPC |
 
 mod base;
-mod compat;
 mod devices;
 mod node;
 mod pod;

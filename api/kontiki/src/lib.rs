@@ -4,8 +4,7 @@
 //! the comment on a field is what users read. The API server serves the [`definitions`] as it serves custom resources, but
 //! stores no CustomResourceDefinition, so nobody can change or delete one.
 //!
-//! Earlier releases do not know the group. Its objects can therefore be written only once the cluster has [`FEATURE_LEVEL`],
-//! which rules out a rollback. Until then, the `compat` module of each crate keeps the same data where 0.2.0 has it.
+//! Releases before 0.3.0 do not know the group, so its objects can be written only once the cluster has [`FEATURE_LEVEL`].
 //!
 //! Schemas must not mention types of `k8s-openapi`, because the product is built without that crate's `schemars` feature.
 

@@ -313,7 +313,7 @@ pub struct SharedDirectory {
     /// The Secret with the key for CephFS. The node may read it while it has the task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret_ref: Option<SecretReference>,
-    /// That key, for whoever has read the Secret. It is never part of the object.
+    /// The Ceph key itself, so that a new one changes the key of the task. It is never part of the object.
     #[serde(skip)]
     pub key: Option<String>,
 }

@@ -9,16 +9,12 @@ use crate::snapshot::Snapshot;
 
 /// On a PersistentVolume: its [`State`], as JSON.
 pub const STATE: &str = "backup.kontiki.io/state";
-/// The masters' route to the repositories, followed by `NAMESPACE/CLAIM/` and a path of restic's REST protocol or [`ACCESS`].
+/// The masters' route to the repositories, followed by `NAMESPACE/CLAIM/` and a path of restic's REST protocol or [`SESSION`].
 pub const ROUTE: &str = "/kontiki-volumes/v1/";
-/// The path in a repository that gives its [`Access`].
-pub const ACCESS: &str = "access";
 /// The path in a repository that gives a [`Session`]: by GET for reading, and by POST for a backup, which creates the repository.
 pub const SESSION: &str = "session";
 /// The masters' route that gives administrators the [`Catalog`]. The parameters `namespace` and `claim` narrow it.
 pub const CATALOG: &str = "/kontiki-volume-backups/v1";
-/// A part of the error of every restore that has failed for damage in the repository.
-pub const UNREADABLE: &str = "the backup is damaged";
 /// A part of the error of every backup that has paused pods for as long as it may, and failed.
 pub const PAUSE_EXCEEDED: &str = "would pause its pods for more than";
 /// How many backups a [`State`] lists.
@@ -50,16 +46,7 @@ impl std::fmt::Display for Repository {
     }
 }
 
-/// What a node needs to open a repository.
-#[derive(Clone, Serialize, Deserialize)]
-pub struct Access {
-    /// Its password.
-    pub password: String,
-    /// Whether it has been created.
-    pub exists: bool,
-}
-
-/// What a node needs for one task on a repository. Masters of 0.2.0 give only an [`Access`].
+/// What a node needs for one task on a repository.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Session {

@@ -13,6 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::condition::{Condition, Time};
 
+/// The `apiGroup` of a claim's `dataSourceRef` that names all backups of a claim, where `kontiki.io` names a single one.
+pub const CLAIM_BACKUPS_GROUP: &str = "backup.kontiki.io";
+
 /// The annotations that are shorthand for these kinds, and those for pods and volumes.
 pub mod annotation {
     /// On a claim or its class: the interval, or `off`.

@@ -9,7 +9,6 @@ use apimachinery::{
     Object,
     view::{
         View as _,
-        core::v1::ConfigMap,
         networking::v1::{Ingress, IngressClass},
     },
 };
@@ -17,7 +16,6 @@ use kontiki_api::host_claim::{Claimant, HostClaim, Role, Subject};
 
 use super::proxy_class::{CONTROLLER, SEPARATE_CONTROLLER};
 use super::{Change, default_ingress_class};
-use crate::compat::ingress_hosts as text_record;
 
 const GROUP: &str = "networking.k8s.io";
 const SHARE: &str = "kontiki.io/share-hosts-with";
@@ -31,16 +29,11 @@ pub(super) fn warn(change: &Change<'_>, ingress: &Object) {
     if !change.is(GROUP, "ingresses") || !is_built_in(change, own) {
         return;
     }
-    let (namespace, name) = text_record::RECORD;
-    let text = change.storage.local_object(ConfigMap::TYPE, "", "configmaps", namespace, name);
     let (mut searches, mut conflicts) = (0..SEARCHES_MAX, 0..WARNINGS_MAX);
     for host in hosts(own) {
         let subject = Subject::host(host);
         let recorded = [Some(subject.clone()), subject.wildcard()].into_iter().flatten().find_map(|subject| {
-            let claimants = match &text {
-                Some(text) => text_record::claimants(ConfigMap::of(text), &subject.host)?,
-                None => claimants(change, &subject)?,
-            };
+            let claimants = claimants(change, &subject)?;
             let is_own = |it: &&Claimant| {
                 it.namespace == change.namespace && matches!(it.role, Role::Holder | Role::PermanentGuest)
             };

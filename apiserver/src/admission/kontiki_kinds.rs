@@ -1,6 +1,6 @@
 //! The rules of the group `kontiki.io` that its schemas cannot state. Kubernetes has no such plugin.
 //!
-//! No object of the group is created while an upgrade can be rolled back. An earlier release would not see it, so it would outlive
+//! No object of the group is created below its feature level. A master of an earlier release would not see it, so it would outlive
 //! its namespace, and a later owner of that name would find it.
 
 use std::collections::BTreeSet;
@@ -74,22 +74,17 @@ pub(super) async fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
     change.refuse_invalid(object, &errors)
 }
 
-/// Whether the cluster is past a rollback to 0.2.0.
-pub(super) async fn is_committed(change: &Change<'_>) -> Result<bool> {
+async fn require_feature_level(change: &Change<'_>) -> Result<()> {
     let is_reached = || change.storage.store().feature_level() >= FEATURE_LEVEL;
     if !is_reached() {
         change.storage.barrier().await?;
     }
-    Ok(is_reached())
-}
-
-async fn require_feature_level(change: &Change<'_>) -> Result<()> {
-    let why = "the cluster's upgrade can still be rolled back to a release without this kind: run `kontiki upgrade --commit` first";
-    if is_committed(change).await? {
-        Ok(())
-    } else {
-        Err(Status::forbidden(Grouped::new(GROUP, change.kind.plural), change.name, why).into())
+    if is_reached() {
+        return Ok(());
     }
+
+    let why = "the cluster's data is at an old feature level until every master runs this version: start, upgrade or remove the others";
+    Err(Status::forbidden(Grouped::new(GROUP, change.kind.plural), change.name, why).into())
 }
 
 fn check(change: &Change<'_>, object: &Object, errors: &mut Errors) {

@@ -13,7 +13,7 @@ use apimachinery::{
 };
 use kontiki_api::node_identity::is_own_label;
 
-use super::{Change, Operation, kontiki_kinds::is_committed, node_restriction::PROXY_LABEL};
+use super::{Change, Operation, node_restriction::PROXY_LABEL};
 use crate::{error::Result, registry::storage::object_of};
 
 pub(super) const CONTROLLER: &str = "kontiki.io/ingress-controller";
@@ -22,7 +22,7 @@ const BUILT_IN: &str = "kontiki";
 const NODES: &str = "kontiki.io/proxy-nodes";
 const CONTROLLERS_USER: &str = "system:kube-controller-manager";
 
-pub(super) async fn admit(change: &Change<'_>, class: &Object) -> Result<()> {
+pub(super) fn admit(change: &Change<'_>, class: &Object) -> Result<()> {
     if change.is("networking.k8s.io", "ingresses") {
         warn_of_two_classes(change, class);
     }
@@ -49,12 +49,7 @@ pub(super) async fn admit(change: &Change<'_>, class: &Object) -> Result<()> {
         |(key, value): &(&str, &str)| names::qualified_name(key).is_empty() && names::label_value(value).is_empty();
     let why = match label.split_once('=').filter(is_valid) {
         _ if !has_proxy => "belongs on the class that has the proxy: annotate IngressClass kontiki",
-        Some((key, _)) if !is_own_label(key) => {
-            if is_committed(change).await? {
-                return Ok(());
-            }
-            "would be ignored by a leader of 0.2.0: run `kontiki upgrade --commit` first"
-        }
+        Some((key, _)) if !is_own_label(key) => return Ok(()),
         _ => "must be one label that a node cannot give itself, such as node-restriction.kubernetes.io/edge=true",
     };
     let mut errors = Errors::default();

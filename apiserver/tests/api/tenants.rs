@@ -1,6 +1,7 @@
 //! What a namespace may not take from the cluster or from another: external IPs, and the hosts of Ingresses.
 
 use apiserver::AdmissionOptions;
+use kontiki_api::host_claim::{Claimant, HostClaim, Role, Subject};
 use serde_json::{Value, json};
 
 use crate::harness::Fixture;
@@ -98,9 +99,17 @@ async fn an_ingress_with_the_host_of_another_namespace_gets_a_warning() {
         answer.expect(201);
         answer.warnings.concat()
     };
-    let hosts = "* a\n*.w.test a@1 ?default\nboth.test a default\nkept.test a =default\nown.w.test default\n";
-    let record = json!({ "metadata": { "name": "kontiki-ingress-hosts" }, "data": { "hosts": hosts } });
-    api.post("/api/v1/namespaces/kube-system/configmaps", &record).await.expect(201);
+    for (host, claimants) in [
+        ("*", vec![("a", Role::Holder)]),
+        ("*.w.test", vec![("a", Role::Holder), ("default", Role::Waiting)]),
+        ("both.test", vec![("a", Role::Holder), ("default", Role::Holder)]),
+        ("kept.test", vec![("a", Role::Holder), ("default", Role::PermanentGuest)]),
+        ("own.w.test", vec![("default", Role::Holder)]),
+    ] {
+        let claimants = claimants.into_iter().map(|(namespace, role)| Claimant::new(namespace, role)).collect();
+        let claim = HostClaim::of(&Subject::host(host), claimants);
+        api.post("/apis/kontiki.io/v1/hostclaims", &json!(claim)).await.expect(201);
+    }
     assert_eq!(warnings("kube-public", "kontiki", "new.test").await, "");
     for (host, expected) in
         [("new.test", "kube-public claimed new.test"), ("x.w.test", "a claimed *.w.test"), ("", "a claimed *")]

@@ -3,10 +3,6 @@
 //! An order changes the status of one certificate only, so recording it takes one write. The limits count the orders of all
 //! certificates in the namespace. A certificate therefore stays while its orders count, even if nothing asks for it any more.
 //!
-//! Until an upgrade is committed, the ledger is stored in the ConfigMap of [`acme_ledger`]. After that, an AcmeCertificate that
-//! has a status takes precedence over what the ConfigMap says about its Secret, and the ConfigMap is deleted once every status
-//! is stored. So the ledger reads the same after each write of the migration.
-//!
 //! Plain numbers for times are seconds of Unix time.
 
 use std::collections::BTreeMap;
@@ -21,7 +17,6 @@ use kube::ResourceExt as _;
 
 use super::Purpose;
 use super::secret::Leaf;
-use crate::compat::acme_ledger;
 use crate::framework::caches::Caches;
 use crate::framework::caches::resources::ACME_CERTIFICATES;
 use crate::ingress::manifests::MANAGED_BY_LABEL;
@@ -49,8 +44,6 @@ pub(crate) struct Ledger {
     pub(crate) statuses: BTreeMap<String, AcmeCertificateStatus>,
     /// What is stored.
     pub(crate) objects: BTreeMap<String, AcmeCertificate>,
-    /// The revision of the ConfigMap, while there is one.
-    pub(crate) config_map_revision: Option<String>,
 }
 
 /// A write that brings the stored objects closer to a ledger.
@@ -59,8 +52,6 @@ pub(crate) enum Write {
     Status(Box<AcmeCertificate>),
     /// Deletes an AcmeCertificate if it still has this revision.
     Delete(Key, Option<String>),
-    /// Deletes the ConfigMap if it still has this revision.
-    DeleteConfigMap(Key, Option<String>),
 }
 
 pub(crate) fn time(second: i64) -> Time {
@@ -71,22 +62,27 @@ pub(super) fn second(time: Time) -> i64 {
     time.0.as_second()
 }
 
+/// The AcmeCertificate of a Secret as the controller creates it, without a status.
+pub(crate) fn new_certificate(namespace: &str, secret: &str) -> AcmeCertificate {
+    let mut new = AcmeCertificate::new(secret, AcmeCertificateSpec::default());
+    new.metadata.namespace = Some(namespace.to_owned());
+    new.labels_mut().insert(MANAGED_BY_LABEL.to_owned(), "kontiki".to_owned());
+    new
+}
+
 impl Ledger {
     pub(super) fn read(caches: &Caches, namespace: &str) -> Result<Self, String> {
-        let (mut statuses, config_map_revision) = acme_ledger::read(caches, namespace)?;
+        let mut statuses = BTreeMap::new();
         let mut objects = BTreeMap::new();
         for entry in caches.of(&ACME_CERTIFICATES).in_namespace(namespace) {
             let name = entry.object.header().name.to_string();
             let object: AcmeCertificate = entry.decode().map_err(|error| {
                 format!("AcmeCertificate {name} cannot be read ({error}): have an administrator delete it")
             })?;
-            let status = statuses.entry(name.clone()).or_default();
-            if let Some(stored) = &object.status {
-                status.clone_from(stored);
-            }
+            statuses.insert(name.clone(), object.status.clone().unwrap_or_default());
             objects.insert(name, object);
         }
-        Ok(Self { namespace: namespace.to_owned(), statuses, objects, config_map_revision })
+        Ok(Self { namespace: namespace.to_owned(), statuses, objects })
     }
 
     /// Forgets the orders that no limit counts any more, and all that concerns another CA than the one at `directory`.
@@ -107,12 +103,8 @@ impl Ledger {
 
     /// The AcmeCertificate of a Secret as it should be stored.
     pub(crate) fn object(&self, secret: &str) -> AcmeCertificate {
-        let mut object = self.objects.get(secret).cloned().unwrap_or_else(|| {
-            let mut new = AcmeCertificate::new(secret, AcmeCertificateSpec::default());
-            new.metadata.namespace = Some(self.namespace.clone());
-            new.labels_mut().insert(MANAGED_BY_LABEL.to_owned(), "kontiki".to_owned());
-            new
-        });
+        let stored = self.objects.get(secret).cloned();
+        let mut object = stored.unwrap_or_else(|| new_certificate(&self.namespace, secret));
         object.status = self.statuses.get(secret).cloned();
         object
     }
@@ -137,9 +129,6 @@ impl Ledger {
             }
         }
         writes.extend(self.statuses.keys().filter(|secret| !self.objects.contains_key(*secret)).map(store));
-        if writes.is_empty() && self.config_map_revision.is_some() {
-            writes.push(Write::DeleteConfigMap(acme_ledger::key(&self.namespace), self.config_map_revision.clone()));
-        }
         writes
     }
 

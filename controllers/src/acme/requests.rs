@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ::ingress::acme::{ANNOTATION, NAMES_MAX, RETRY, RequestedCertificate, is_requested};
-use ::ingress::translate::Metadata;
-use ::ingress::translate::gateway::{GROUP, Gateway};
-use ::ingress::translate::ingress::{Claims, Ingress};
+use ::ingress::translation::Metadata;
+use ::ingress::translation::gateway::{GROUP, Gateway};
+use ::ingress::translation::ingress::{Claims, Ingress};
 use apimachinery::names::dns1123_subdomain;
 use client::{Key, Resource, panics};
 use k8s_openapi::api::core::v1::{ObjectReference, Secret};
@@ -208,7 +208,7 @@ pub(super) fn check(
     ledgers: &BTreeMap<String, Ledger>,
     now: i64,
 ) -> Requests {
-    let claims = crate::ingress::hosts::claims(caches);
+    let claims = crate::ingress::hosts::Record::of(caches).claims;
     let mut proven: BTreeSet<(&str, &str)> = BTreeSet::new();
     for (namespace, ledger) in ledgers {
         proven.extend(ledger.proven(now).map(|host| (namespace.as_str(), host)));

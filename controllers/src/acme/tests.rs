@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use ::ingress::acme::{ANNOTATION, RETRY};
-use ::ingress::translate::gateway::GROUP;
+use ::ingress::translation::gateway::GROUP;
 use client::source::wire::stored_object;
 use client::{Resource, SourceEvent};
 use kontiki_api::acme_certificate::{AcmeCertificate, AcmeCertificateStatus};
@@ -14,9 +14,8 @@ use serde_json::{Value, json};
 
 use super::ledger::HOUR;
 use super::*;
-use crate::compat::acme_status;
 use crate::framework::caches::Served;
-use crate::framework::caches::resources::{CONFIG_MAPS, INGRESS_CLASSES, INGRESSES, SERVICES};
+use crate::framework::caches::resources::{HOST_CLAIMS, INGRESS_CLASSES, INGRESSES, SERVICES};
 
 /// The beginning of 2026.
 const NOW: i64 = 1_767_225_600;
@@ -33,19 +32,12 @@ struct Cluster {
 impl Cluster {
     /// With the Ingresses' proxy, and this record of claims.
     fn new(claims: &str) -> Self {
-        let cluster = Self::uncommitted(claims);
-        cluster.caches.enable_kontiki_api();
-        cluster
-    }
-
-    /// The same before its upgrade is committed.
-    fn uncommitted(claims: &str) -> Self {
         let caches = crate::testing::caches("");
         let served = |resource| Served { resource, kind: String::new(), namespaced: true, deletable: true };
         caches.set_served(vec![served(GATEWAYS), served(CERTIFICATES)]);
         let cluster = Self { caches, options: Some(Options::new(CA.to_owned())) };
         cluster.put(&INGRESS_CLASSES, "/kontiki", json!({"spec": {"controller": "kontiki.io/ingress-controller"}}));
-        cluster.put(&CONFIG_MAPS, "kube-system/kontiki-ingress-hosts", json!({"data": {"hosts": claims}}));
+        cluster.claim(claims);
         cluster.proxy("kube-system/kontiki-ingress");
         cluster
     }
@@ -57,6 +49,12 @@ impl Cluster {
         object["metadata"]["name"] = name.into();
         object["metadata"]["resourceVersion"] = REVISION.fetch_add(1, Ordering::Relaxed).to_string().into();
         self.caches.of(resource).apply(SourceEvent::Applied(Arc::new(stored_object(&object.to_string()).unwrap())));
+    }
+
+    fn claim(&self, record: &str) {
+        for claim in ::ingress::migration::claims_of_record(record).objects() {
+            self.put(&HOST_CLAIMS, &format!("/{}", claim.name_any()), json!(claim));
+        }
     }
 
     fn delete(&self, resource: &Resource, key: &Key) {
@@ -77,7 +75,6 @@ impl Cluster {
                 self.put_certificate(&object);
             }
             Some(Write::Delete(key, _)) => self.delete(&ACME_CERTIFICATES, &key),
-            Some(Write::DeleteConfigMap(key, _)) => self.delete(&CONFIG_MAPS, &key),
             None => return false,
         }
         true
@@ -135,17 +132,12 @@ impl Cluster {
     fn says(&self, namespace: &str, now: i64, text: &str) {
         let own = self.survey(now).requesters.into_iter().filter(|it| it.metadata.namespace == namespace);
         let lines: Vec<String> =
-            own.flat_map(|it| it.notices.0).map(|(reason, text)| acme_status::line(reason.as_str(), &text)).collect();
+            own.flat_map(|it| it.notices.0).map(|(reason, text)| annotation::line(reason.as_str(), &text)).collect();
         assert!(lines.iter().any(|line| line.contains(text)), "{text:?} is not in {lines:#?}");
     }
 
     fn save(&self, task: &Task) {
-        let namespace = &task.secret.namespace;
-        if self.caches.has_kontiki_api() {
-            return self.put_certificate(&task.ledger.object(&task.secret.name));
-        }
-        let config_map = acme_ledger::config_map(&self.caches, namespace, &task.ledger.statuses, None);
-        self.put(&CONFIG_MAPS, &acme_ledger::key(namespace).to_string(), json!(config_map));
+        self.put_certificate(&task.ledger.object(&task.secret.name));
     }
 
     fn begin(&self, now: i64) -> Task {
@@ -228,44 +220,38 @@ fn an_early_renewal_is_repeated_if_its_certificate_was_not_stored() {
 
 #[test]
 fn failures_back_off_and_the_ledger_remembers_an_open_order() {
-    for cluster in [Cluster::new("a.test a"), Cluster::uncommitted("a.test a")] {
-        cluster.ingress("a/web", &["a.test"], json!({}));
-        let mut now = NOW;
-        for wait in [300, 600, 1200, 2400] {
-            cluster.fail(now, 0);
-            now += wait;
-            assert!(cluster.tasks(now - 1).is_empty());
-        }
-        cluster.says(
-            "a",
-            now - 1,
-            "CertificateFailed: Secret web-acme: the CA refuses (dns); the next attempt is at 2026",
-        );
-        cluster.fail(now, 2 * DAY);
-        assert!(cluster.tasks(now + 2 * DAY - 1).is_empty());
-        cluster.ingress("a/web", &["a.test"], json!({RETRY: "1"}));
-        cluster.save(&cluster.begin(now));
-        assert_eq!((cluster.tasks(now + 59).len(), cluster.tasks(now + 60).len()), (0, 1));
+    let cluster = Cluster::new("a.test a");
+    cluster.ingress("a/web", &["a.test"], json!({}));
+    let mut now = NOW;
+    for wait in [300, 600, 1200, 2400] {
+        cluster.fail(now, 0);
+        now += wait;
+        assert!(cluster.tasks(now - 1).is_empty());
     }
+    cluster.says("a", now - 1, "CertificateFailed: Secret web-acme: the CA refuses (dns); the next attempt is at 2026");
+    cluster.fail(now, 2 * DAY);
+    assert!(cluster.tasks(now + 2 * DAY - 1).is_empty());
+    cluster.ingress("a/web", &["a.test"], json!({RETRY: "1"}));
+    cluster.save(&cluster.begin(now));
+    assert_eq!((cluster.tasks(now + 59).len(), cluster.tasks(now + 60).len()), (0, 1));
 }
 
 #[test]
 fn a_namespace_cannot_use_up_the_limits_of_the_ca() {
-    for cluster in [Cluster::new("a.test a\nb.test b"), Cluster::uncommitted("a.test a\nb.test b")] {
-        for round in 0..30 {
-            cluster.ingress("a/web", &["a.test"], json!({RETRY: round.to_string()}));
-            cluster.fail(NOW, 0);
-        }
-        cluster.says("a", NOW + HOUR, "namespace a has made 30 orders in three hours");
-        for round in 0..20 {
-            cluster.succeed(NOW + DAY + round);
-            cluster.empty("a/web-acme");
-        }
-        cluster.says("a", NOW + 2 * DAY, "namespace a has had its 20 new certificates of a week");
-        cluster.ingress("b/web", &["b.test"], json!({}));
-        assert_eq!(cluster.tasks(NOW + 2 * DAY), ["New b/web-acme b.test"]);
-        assert_eq!(cluster.tasks(NOW + 8 * DAY).len(), 2);
+    let cluster = Cluster::new("a.test a\nb.test b");
+    for round in 0..30 {
+        cluster.ingress("a/web", &["a.test"], json!({RETRY: round.to_string()}));
+        cluster.fail(NOW, 0);
     }
+    cluster.says("a", NOW + HOUR, "namespace a has made 30 orders in three hours");
+    for round in 0..20 {
+        cluster.succeed(NOW + DAY + round);
+        cluster.empty("a/web-acme");
+    }
+    cluster.says("a", NOW + 2 * DAY, "namespace a has had its 20 new certificates of a week");
+    cluster.ingress("b/web", &["b.test"], json!({}));
+    assert_eq!(cluster.tasks(NOW + 2 * DAY), ["New b/web-acme b.test"]);
+    assert_eq!(cluster.tasks(NOW + 8 * DAY).len(), 2);
 }
 
 #[test]
@@ -289,7 +275,7 @@ fn only_the_holder_of_a_host_gets_its_certificate() {
     let proxies = cluster.survey(NOW).tasks.remove(0).hosts.remove("c.test").unwrap();
     assert_eq!(Vec::from_iter(proxies), [Key::new("c", "gw-kontiki")]);
     cluster.succeed(NOW);
-    cluster.put(&CONFIG_MAPS, "kube-system/kontiki-ingress-hosts", json!({"data": {"hosts": "c.test b"}}));
+    cluster.claim("c.test b");
     cluster.ingress("b/web", &["c.test"], json!({}));
     cluster.says("b", NOW, "host c.test has a certificate in namespace c");
     assert_eq!(cluster.tasks(NOW + 60 * DAY), ["Renewal c/tls c.test"]);
@@ -313,7 +299,6 @@ fn what_others_manage_is_left_alone_and_nothing_is_ignored_silently() {
     refuses("needs a host", &|it| it.ingress("a/web", &[""], json!({})));
     refuses("give it the class kontiki", &|it| it.put(&INGRESS_CLASSES, "/kontiki", json!({})));
     refuses("has a ready pod", &|it| it.put(&PODS, "kube-system/kontiki-ingress", json!({})));
-    refuses("is damaged", &|it| it.put(&CONFIG_MAPS, "kube-system/kontiki-acme-a", json!({})));
 
     let cluster = Cluster::new("");
     cluster.proxy("a/gw-kontiki");
@@ -378,47 +363,6 @@ fn what_an_administrator_creates_or_edits_has_an_effect() {
     assert_eq!(cluster.tasks(NOW), ["New a/web-acme a.test"]);
     cluster.put(&ACME_CERTIFICATES, key, json!({"spec": {}, "status": {"orders": [{"time": "never"}]}}));
     cluster.says("a", NOW, "AcmeCertificate web-acme cannot be read");
-}
-
-#[test]
-fn the_migration_orders_nothing_and_keeps_the_limits_after_each_of_its_writes() {
-    let mut cluster = Cluster::uncommitted("a.test a\nb.test a\nc.test a\nd.test gone");
-    cluster.options.as_mut().unwrap().weekly_limit = 2;
-    cluster.ingress("gone/web", &["d.test"], json!({}));
-    cluster.succeed(NOW);
-    cluster.delete(&INGRESSES, &Key::new("gone", "web"));
-    cluster.ingress("a/blocked", &["b.test"], json!({}));
-    cluster.fail(NOW, DAY);
-    cluster.ingress("a/web", &["a.test"], json!({}));
-    cluster.succeed(NOW);
-    cluster.empty("a/web-acme");
-    cluster.succeed(NOW);
-    cluster.ingress("a/third", &["c.test"], json!({}));
-    assert!(cluster.survey(NOW).writes.is_empty(), "nothing is written that would prevent a rollback");
-
-    cluster.caches.enable_kontiki_api();
-    for _ in 0..20 {
-        assert_eq!(cluster.tasks(NOW), [""; 0]);
-        cluster.says("a", NOW, "Secret blocked-acme: the CA refuses");
-        cluster.says("a", NOW, "Secret third-acme: namespace a has had its 2 new certificates");
-        assert_eq!(Ledger::read(&cluster.caches, "a").unwrap().statuses["blocked-acme"].orders.len(), 3);
-        cluster.write_once(NOW);
-    }
-    assert!(acme_ledger::namespaces(&cluster.caches).is_empty());
-    cluster.is_ready("a/web-acme", NOW, Status::True, "CertificateIssued");
-    assert_eq!(cluster.status("gone/web-acme", NOW).unwrap().orders.len(), 1);
-    assert_eq!(cluster.tasks(NOW + 60 * DAY), ["Renewal a/web-acme a.test"]);
-}
-
-#[test]
-fn an_order_during_the_migration_is_not_overwritten_by_the_config_map() {
-    let cluster = Cluster::uncommitted("a.test a");
-    cluster.ingress("a/web", &["a.test"], json!({}));
-    cluster.fail(NOW, 0);
-    cluster.caches.enable_kontiki_api();
-    cluster.succeed(NOW + HOUR);
-    let status = cluster.status("a/web-acme", NOW + HOUR).unwrap();
-    assert_eq!((status.orders.len(), status.attempt, status.issued.is_some()), (2, None, true));
 }
 
 #[test]

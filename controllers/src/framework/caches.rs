@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use apimachinery::selector::LabelSelector;
@@ -213,7 +212,6 @@ struct Inner {
     observers: std::sync::OnceLock<observers::Observers>,
     node_history: std::sync::OnceLock<node_history::NodeHistory>,
     backends: std::sync::OnceLock<backends::Backends>,
-    has_kontiki_api: AtomicBool,
 }
 
 /// The tasks that fill the caches.
@@ -448,16 +446,6 @@ impl Caches {
 
     pub(crate) fn options(&self) -> &Options {
         &self.options
-    }
-
-    /// Whether the controllers keep their state in objects of `kontiki.io/v1`. If not, an upgrade can still be rolled back, and
-    /// the state stays where 0.2.0 has it. This changes only from false to true, and only while no controller runs.
-    pub(crate) fn has_kontiki_api(&self) -> bool {
-        self.inner.has_kontiki_api.load(Ordering::Acquire)
-    }
-
-    pub(crate) fn enable_kontiki_api(&self) {
-        self.inner.has_kontiki_api.store(true, Ordering::Release);
     }
 
     /// Whether `--disable` names this component.

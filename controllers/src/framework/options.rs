@@ -40,7 +40,7 @@ pub struct Options {
     pub acme: Option<acme::Options>,
     /// Whether this master has `--backup-to`. Claims without a schedule are then backed up daily.
     pub has_backup_location: bool,
-    /// Reads the cluster's feature level. Without it, the controllers write no object of `kontiki.io/v1`.
+    /// Reads the cluster's feature level. Without it, the cluster is taken to allow the objects of `kontiki.io/v1`.
     pub feature_level: Option<FeatureLevel>,
     /// The names of the only controllers in [`crate::ALL`] that run. The autoscaler and the ACME client then do not run either.
     pub only: Option<&'static [&'static str]>,
@@ -66,6 +66,6 @@ impl fmt::Debug for FeatureLevel {
 impl Options {
     /// Whether the cluster now accepts objects of `kontiki.io/v1`.
     pub(crate) fn allows_kontiki_api(&self) -> bool {
-        self.feature_level.as_ref().is_some_and(|level| level.0() >= kontiki_api::FEATURE_LEVEL)
+        self.feature_level.as_ref().is_none_or(|level| level.0() >= kontiki_api::FEATURE_LEVEL)
     }
 }

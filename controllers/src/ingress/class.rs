@@ -1,7 +1,7 @@
 //! The built-in IngressClass, and which proxy serves an Ingress.
 //!
-//! A separate class has a proxy of its own. It is marked by its controller's name, which cannot be changed and which 0.2.0 does not
-//! know. So neither an edit nor an older leader brings its hosts to the shared proxy.
+//! A separate class has a proxy of its own. It is marked by its controller's name, which cannot be changed. So no edit brings
+//! its hosts to the shared proxy.
 //!
 //! The class is the default only while that takes nothing away from a user's own controller.
 
@@ -64,14 +64,12 @@ impl Class {
 pub(crate) struct Classes {
     all: Vec<Class>,
     disabled: bool,
-    /// Whether the cluster cannot return to 0.2.0, which would leave a separate proxy with its last table.
-    is_committed: bool,
 }
 
 impl Classes {
     pub(crate) fn of(caches: &Caches) -> Self {
         let all = caches.of(&INGRESS_CLASSES).list().iter().filter_map(|entry| entry.decode().ok()).collect();
-        Self { all, disabled: caches.is_disabled(Component::Ingress), is_committed: caches.has_kontiki_api() }
+        Self { all, disabled: caches.is_disabled(Component::Ingress) }
     }
 
     fn named(&self, name: &str) -> Option<&Class> {
@@ -90,11 +88,7 @@ impl Classes {
                 "would answer at the address of IngressClass kontiki: create it again with the controller \
                  kontiki.io/separate-ingress-controller, or annotate it with kontiki.io/shared-address=true",
             )
-        } else if !class.is_separate() {
-            None
-        } else if !self.is_committed {
-            Some("gets its proxy once the upgrade cannot be rolled back: run `kontiki upgrade --commit`")
-        } else if apimachinery::names::dns1035_label(&class.proxy().name).is_empty() {
+        } else if !class.is_separate() || apimachinery::names::dns1035_label(&class.proxy().name).is_empty() {
             None
         } else {
             Some("cannot give its name to a Service: create one whose name has at most 47 characters and no dot")

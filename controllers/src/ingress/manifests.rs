@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ::ingress::route_table::parts::{Kind, PARTS_MAX};
-use ::ingress::route_table::{ADMIN_PORT, Format};
+use ::ingress::route_table::{ADMIN_PORT, FORMAT};
 use ::ingress::{IMAGE, IMAGE_NODE_LABEL};
 use apimachinery::view::core::v1::{PodSpec, Service};
 use apimachinery::view::{Unstructured, View as _};
@@ -22,8 +22,8 @@ const ADDRESSES_ANNOTATION: &str = "kontiki.io/load-balancer-ips";
 /// On a class: the label, as `KEY=VALUE`, of the nodes that may run its proxies.
 pub(crate) const NODES_ANNOTATION: &str = "kontiki.io/proxy-nodes";
 pub(super) const RELEASE_ANNOTATION: &str = "kontiki.io/release";
-/// On the pods of a proxy that cannot be of 0.2.0 or earlier. Its value is the newest format of tables that they read.
-pub(super) const FORMAT_LABEL: &str = "kontiki.io/table-format";
+/// On the pods of a proxy: the newest format of tables that they read. A leader of 0.5.0 needs it after a rollback.
+const FORMAT_LABEL: &str = "kontiki.io/table-format";
 const RBAC: &str = "rbac.authorization.k8s.io";
 const UNPRIVILEGED_USER: u32 = 65532;
 
@@ -110,8 +110,7 @@ impl Spec {
     }
 
     /// `release` is one that the agents have. When it changes, the pods are replaced and get the new executable.
-    /// The same happens when `format` does, which is the newest that all agents' executables read.
-    pub(super) fn deployment(&self, release: &str, format: Format) -> (Resource, Value) {
+    pub(super) fn deployment(&self, release: &str) -> (Resource, Value) {
         let selector = json!({"matchLabels": {PROXY_LABEL: &*self.key.name}});
         let has_image = json!({"matchExpressions": [{"key": IMAGE_NODE_LABEL, "operator": "Exists"}]});
         let mut pod = json!({
@@ -140,8 +139,7 @@ impl Spec {
         let mut annotations = self.annotations.clone();
         annotations.insert(RELEASE_ANNOTATION.to_owned(), release.to_owned());
         let mut labels = self.all_labels();
-        labels.remove(FORMAT_LABEL);
-        labels.extend((format == Format::Typed).then(|| (FORMAT_LABEL.to_owned(), Format::NUMBER.to_string())));
+        labels.insert(FORMAT_LABEL.to_owned(), FORMAT.to_string());
         let spec = json!({
             "replicas": 2, "revisionHistoryLimit": 2, "selector": selector,
             "strategy": {"rollingUpdate": {"maxUnavailable": 0, "maxSurge": 1}},

@@ -2,13 +2,10 @@
 //!
 //! Like `kubectl apply`, an update changes only what differs from the last one, so users' own changes stay: replicas,
 //! resources, the type of the Service.
-//!
-//! A pod keeps its executable when its agent is upgraded, and does not say which it has. So once the upgrade is committed and all
-//! agents read the typed table, the pods are replaced by ones with a label. That table is published only while every pod has it.
 
 use ::ingress::IMAGE_NODE_LABEL;
+use ::ingress::route_table::Configuration;
 use ::ingress::route_table::parts::{Data, Document, Kind, PARTS_MAX};
-use ::ingress::route_table::{Configuration, Format};
 use ::ingress::translation::Metadata;
 use ::ingress::translation::gateway::ProxyState;
 use apimachinery::view::apps::v1::Deployment;
@@ -20,9 +17,9 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::manifests::{FORMAT_LABEL, PROXY_LABEL, RELEASE_ANNOTATION, Spec};
+use super::manifests::{PROXY_LABEL, RELEASE_ANNOTATION, Spec};
 use crate::framework::caches::resources::{
-    DEPLOYMENTS, NODES, PODS, ROLE_BINDINGS, ROLES, SECRETS, SERVICE_ACCOUNTS, SERVICES,
+    DEPLOYMENTS, NODES, ROLE_BINDINGS, ROLES, SECRETS, SERVICE_ACCOUNTS, SERVICES,
 };
 use crate::framework::caches::{Cached, Caches};
 use crate::framework::plan::merge_diff::merge_diff;
@@ -32,8 +29,6 @@ use crate::framework::{IDENTITY, Occurrence};
 const LAST_APPLIED: &str = "kontiki.io/last-applied";
 /// The condition in which the built-in load balancer says why a Service has no address.
 const LOAD_BALANCER_CONDITION: &str = "kontiki.io/LoadBalancer";
-/// The first release that reads [`Format::Typed`].
-const TYPED_SINCE: &[u64] = &[0, 3];
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -58,27 +53,8 @@ pub(crate) fn changes_release(occurrence: &Occurrence<'_>) -> bool {
     release(occurrence.before) != release(occurrence.after)
 }
 
-/// The proxy of a pod that may not read the typed table.
-fn needs_legacy(pod: &Cached) -> Option<&str> {
-    let header = pod.object.header();
-    header.label(PROXY_LABEL).filter(|_| header.label(FORMAT_LABEL).is_none())
-}
-
-/// Whether a pod that may not read the typed table has come or gone.
-pub(crate) fn changes_format(occurrence: &Occurrence<'_>) -> bool {
-    occurrence.before.and_then(needs_legacy) != occurrence.after.and_then(needs_legacy)
-}
-
 fn numbers(release: &str) -> Vec<u64> {
     release.split('.').map(|number| number.parse().unwrap_or(0)).collect()
-}
-
-/// The newest format that a pod reads if it is created from now on.
-fn format_of_new_pods(caches: &Caches) -> Format {
-    let nodes = caches.of(&NODES).list();
-    let mut releases = nodes.iter().filter_map(|node| node.object.header().label(IMAGE_NODE_LABEL));
-    let is_known = caches.has_kontiki_api() && releases.all(|release| numbers(release).as_slice() >= TYPED_SINCE);
-    if is_known { Format::Typed } else { Format::Legacy }
 }
 
 /// The release of the proxy's pods: `current` while an agent has it, so that a rollback replaces them after its last agent, and
@@ -157,7 +133,7 @@ impl Proxy<'_> {
 
         let has_own = |kind: &Kind| self.own_secret(*kind, 0).is_some();
         for kind in [Kind::Routes, Kind::Certificates].into_iter().filter(has_own) {
-            let empty = Configuration::default().document(kind, self.table_format());
+            let empty = Configuration::default().document(kind);
             // An empty table is never too large, and its Secret keeps the metadata that it has.
             for requests in self.publish(&|name| json!({"name": name}), kind, &empty).unwrap_or_default() {
                 plan.step(Concurrency::Together, requests);
@@ -208,16 +184,14 @@ impl Proxy<'_> {
             ));
         }
         super::challenges::add(self.caches, &self.key, &mut configuration);
-        let format = self.table_format();
         let mut steps = Vec::new();
         // Certificates come first, so that a new host is never served with the default one.
         for kind in [Kind::Certificates, Kind::Routes] {
-            steps.extend(self.publish(&|name| spec.metadata(name), kind, &configuration.document(kind, format))?);
+            steps.extend(self.publish(&|name| spec.metadata(name), kind, &configuration.document(kind))?);
         }
         let deployment = self.own(&DEPLOYMENTS);
         let current = Deployment::of(&deployment).spec().template().metadata().annotations().get(RELEASE_ANNOTATION);
-        let newest = format_of_new_pods(self.caches);
-        let workload = vec![spec.deployment(&release_for(self.caches, current), newest), spec.service()];
+        let workload = vec![spec.deployment(&release_for(self.caches, current)), spec.service()];
         for objects in spec.access().into_iter().chain([workload]) {
             steps.push(objects.into_iter().filter_map(|(resource, wanted)| self.apply(resource, wanted)).collect());
         }
@@ -235,11 +209,11 @@ impl Proxy<'_> {
         Ok(())
     }
 
-    /// The newest format that all its pods read.
-    fn table_format(&self) -> Format {
-        let pods = self.caches.of(&PODS).in_namespace(&self.key.namespace);
-        let has_old_pod = pods.iter().any(|pod| needs_legacy(pod) == Some(&*self.key.name));
-        if has_old_pod { Format::Legacy } else { format_of_new_pods(self.caches) }
+    /// The parts of its table that exist, if the first does.
+    pub(crate) fn published_table(&self) -> Option<Vec<Data>> {
+        let part = |index: usize| Some(self.secret(Kind::Routes, index)?.data.unwrap_or_default());
+        let count = ::ingress::route_table::parts::count(&part(0)?).unwrap_or(1);
+        Some((0..count).filter_map(part).collect())
     }
 
     fn own_secret(&self, kind: Kind, index: usize) -> Option<Cached> {

@@ -5,7 +5,7 @@ use expect_test::expect;
 use super::*;
 use crate::testing::{caches, check, check_after, plan_for, see};
 
-mod migration;
+mod host_claims;
 mod separate;
 
 const CLASS: &str = "ingressclasses kontiki";
@@ -127,11 +127,13 @@ fn a_warning_is_reported_once_and_a_users_object_is_never_overwritten() {
     assert!(plan.events.is_empty() && plan.steps.is_empty(), "{plan}");
 
     let taken = given + "{kind: Service, metadata: {name: kontiki-ingress, namespace: kube-system}}";
-    let expected = expect![[r#"
-        create configmaps kube-system/kontiki-ingress-hosts labels={"app.kubernetes.io/managed-by":"kontiki"}
-        say Warning ProxyFailed on web: Not served: the proxy needs the name of services kube-system/kontiki-ingress, which is not its own: rename or delete that
-    "#]];
-    check(&CONTROLLER, TABLE, &taken, expected);
+    let plan = plan_for(&caches(&taken), &CONTROLLER, TABLE).to_string();
+    let (claims, others): (Vec<&str>, Vec<&str>) = plan.lines().partition(|line| line.starts_with("create hostclaims"));
+    let expected = expect![
+        "say Warning ProxyFailed on web: Not served: the proxy needs the name of services kube-system/kontiki-ingress, which is not its own: rename or delete that"
+    ];
+    expected.assert_eq(&others.join("\n"));
+    assert!(!claims.is_empty());
 }
 
 #[test]
@@ -205,30 +207,4 @@ fn the_pods_carry_the_oldest_release_of_the_agents() {
     let after = |current| super::proxy::release_for(&caches(&given), Some(current));
     assert_eq!(after("0.10.0"), "0.10.0", "a rollback has not reached n1 yet");
     assert_eq!(after("0.11.0"), "0.9.1");
-}
-
-#[test]
-fn hosts_that_a_table_without_a_record_shares_stay_shared() {
-    let tenant = |namespace: &str| {
-        let spec = "rules: [{host: a.test, http: {paths: [{path: /NAMESPACE, pathType: Prefix, backend: {}}]}}]";
-        ingress("", &spec.replace("NAMESPACE", namespace), "")
-            .replace("namespace: a", &format!("namespace: {namespace}"))
-    };
-    let given = own_class(DEFAULT) + &tenant("a") + &tenant("b") + &tenant("c");
-    let recorded = |table: Option<Value>| {
-        let caches = caches(&given);
-        let metadata = json!({"namespace": NAMESPACE, "name": "kontiki-ingress-routes-0"});
-        table.into_iter().for_each(|data| see(&caches, json!({"kind": "Secret", "metadata": metadata, "data": data})));
-        match &plan_for(&caches, &CONTROLLER, TABLE).steps[0].requests[0].action {
-            Action::Create { body, .. } => body["data"]["hosts"].as_str().unwrap().to_owned(),
-            other => panic!("{other}"),
-        }
-    };
-    let host =
-        json!({"host": {"Exact": "a.test"}, "rules": [{"source": "Ingress/c/web"}, {"source": "Ingress/b/web"}]});
-    let table = json!({"listeners": [{"port": 443, "tls": true, "hosts": [host]}]});
-    let part = ::ingress::route_table::parts::Document::new(&table).split().unwrap().remove(0);
-    assert_eq!(recorded(Some(json!(part))), "a.test c b ?a\n");
-    assert_eq!(recorded(Some(json!({}))), "a.test a b c\n", "a damaged table");
-    assert_eq!(recorded(None), "a.test a ?b ?c\n");
 }

@@ -15,7 +15,6 @@ use serde_json::{Value, json};
 
 use super::backup_progress::age;
 use super::{NodePlan, annotation, json_of, patch};
-use crate::compat::node_storage::tells_of_damage;
 use crate::framework::caches::resources::PERSISTENT_VOLUMES;
 use crate::shared::storage_tasks::{LOCAL_OWNER, given_tasks};
 
@@ -79,8 +78,8 @@ impl NodePlan<'_> {
         let (Some(report), caches) = (&self.report, self.caches) else { return };
         for (key, task) in given_tasks(caches, self.name, LOCAL_OWNER) {
             let (Task::Restore(restore) | Task::Rehearse(restore)) = &task else { continue };
-            let Some(error) = report.outcomes.get(&key).and_then(|outcome| outcome.error.as_ref()) else { continue };
-            if report.progress.get(&key).is_none_or(|progress| progress.damage.is_none()) && !tells_of_damage(error) {
+            let has_failed = report.outcomes.get(&key).is_some_and(|outcome| outcome.error.is_some());
+            if !has_failed || report.progress.get(&key).is_none_or(|progress| progress.damage.is_none()) {
                 continue;
             }
             let claim = Key::new(&*restore.repository.namespace, &*restore.repository.claim);

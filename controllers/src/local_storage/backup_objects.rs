@@ -1,6 +1,6 @@
 //! Shows a claim's backups to its namespace: as a VolumeBackupPolicy with their health, and a VolumeBackup for each.
 //!
-//! Everything here follows from the volume's record, so the objects appear by themselves when an upgrade is committed, and return
+//! Everything here follows from the volume's record, so the objects appear by themselves, and return
 //! when they are deleted. No scheduled backup waits for this module. The VolumeBackups of an earlier claim of the same name are left alone,
 //! since its backups never expire. A policy has no owner, because a restore replaces the claim and must not take its settings along.
 
@@ -151,9 +151,6 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Plan {
     {
         plan.events.push(warning(&about(&json!(settings.claim)), FAILED_EVENT, NOT_LOCAL.2));
         plan.wake(UNSUPPORTED_REPEAT);
-    }
-    if !caches.has_kontiki_api() {
-        return plan;
     }
     let claim_uid = settings.as_ref().and_then(|settings| settings.claim.uid());
     let (objects, listed) = (backups_of(caches, key), record.as_ref().map_or(&[][..], |record| &record.state.backups));

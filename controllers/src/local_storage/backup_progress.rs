@@ -16,7 +16,6 @@ use serde_json::json;
 use super::{NodePlan, size};
 use crate::framework::caches::resources::VOLUME_BACKUP_POLICIES;
 use crate::framework::plan::Action;
-use crate::shared::storage_tasks::has_storage;
 
 /// The beginning of the error of a late backup.
 pub(super) const LATE: &str = "the backup is late";
@@ -101,8 +100,7 @@ impl NodePlan<'_> {
         let reported = self.report.as_ref().and_then(|report| report.progress.get(task)).cloned().unwrap_or_default();
         let activity = match reported.activity.as_str() {
             "" if !self.turns.has_place(task) => "busy with other backups",
-            "" if has_storage(self.caches, self.name) => "about to begin",
-            "" => "at work on it, or on others",
+            "" => "about to begin",
             activity => activity,
         };
         let activity = Activity::from_report(&format!("{activity:.ACTIVITY_CHARS_MAX$}")).to_backup_status(self.name);

@@ -1,6 +1,5 @@
-//! Backups as objects, and the move of a node's work from the places of 0.2.0 to its NodeStorage.
+//! Backups as objects, and default backups.
 
-use client::local_storage::DELETE;
 use kontiki_api::node_storage::BackupTask;
 use kontiki_api::repository::{PAUSE_EXCEEDED, STATE, State};
 use kontiki_api::volume_backup::annotation::{EVERY, KEEP, READ_LIVE};
@@ -75,7 +74,7 @@ pub(super) fn shown(caches: &Caches, resource: &client::Resource) -> Vec<String>
     caches.of(resource).list().iter().map(json_of).map(line).collect()
 }
 
-/// A claim with a schedule, whose volume has two backups from before the commit.
+/// A claim with a schedule, whose volume has two backups.
 pub(super) fn backed_up() -> Caches {
     let (caches, mut claim) = bound();
     let mut volume = object(&caches, &PERSISTENT_VOLUMES, "pvc-data");
@@ -89,7 +88,6 @@ pub(super) fn backed_up() -> Caches {
 
 /// A ready node whose agent has a NodeStorage.
 pub(super) fn with_node_storage(caches: &Caches, name: &str) {
-    caches.enable_kontiki_api();
     let (metadata, ready) =
         (json!({"name": name, "uid": format!("{name}-uid")}), json!({"type": "Ready", "status": "True"}));
     update(
@@ -104,10 +102,8 @@ pub(super) fn with_node_storage(caches: &Caches, name: &str) {
 }
 
 #[test]
-fn the_objects_appear_at_the_commit_and_follow_the_repository() {
+fn the_objects_follow_the_repository() {
     let caches = backed_up();
-    assert_eq!(step(&caches, CLAIM), "nothing to do\n");
-    caches.enable_kontiki_api();
     settle(&caches);
     assert_eq!(shown(&caches, &VOLUME_BACKUP_POLICIES), ["data  BackedUp"]);
     assert_eq!(shown(&caches, &VOLUME_BACKUPS), ["data-00000001 00000001 Saved", "data-00000002 00000002 Saved"]);
@@ -135,7 +131,6 @@ fn the_objects_appear_at_the_commit_and_follow_the_repository() {
 #[test]
 fn a_policy_wins_over_annotations_and_says_when_it_has_no_claim() {
     let caches = backed_up();
-    caches.enable_kontiki_api();
     update(&caches, own("VolumeBackupPolicy", "data", &json!({"every": "5m"})));
     update(&caches, own("VolumeBackupPolicy", "daat", &json!({"every": "5m"})));
     step(&caches, "volumebackuppolicies a/daat");
@@ -145,34 +140,8 @@ fn a_policy_wins_over_annotations_and_says_when_it_has_no_claim() {
 }
 
 #[test]
-fn a_task_is_never_missing_while_it_moves_to_the_node_storage() {
-    let caches = backed_up();
-    update(&caches, own("VolumeBackupPolicy", "data", &json!({"every": "5m"})));
-    settle(&caches);
-    let given = storage_tasks::given(&caches, "n1", LOCAL_OWNER);
-    caches.enable_kontiki_api();
-    let mut node = json_of(&caches.get(&NODES, &Key::new("", "n1")).unwrap());
-    merge(&mut node, &json!({"metadata": {"annotations": {client::local_storage::REPORT: null, DELETE: "pvc-old"}}}));
-    let status = json!({"pool": "p", "takesTasks": true});
-    update(
-        &caches,
-        json!({"apiVersion": "kontiki.io/v1", "kind": "NodeStorage", "metadata": {"name": "n1"}, "spec": {}, "status": status}),
-    );
-    update(&caches, node);
-    for _ in 0..5 {
-        step(&caches, "nodes n1");
-        assert_eq!(storage_tasks::given(&caches, "n1", LOCAL_OWNER), given);
-    }
-    let storage = json_of(&caches.get(&NODE_STORAGES, &Key::new("", "n1")).unwrap());
-    assert_eq!(storage["spec"]["tasks"][given.first().unwrap()]["backup"]["keep"], 5);
-    assert!(caches.of(&SECRETS).is_empty());
-    assert_eq!(json_of(&caches.get(&NODES, &Key::new("", "n1")).unwrap())["metadata"]["annotations"], json!({}));
-}
-
-#[test]
 fn a_later_schedule_is_told_once_how_to_shorten_its_pause() {
     let caches = backed_up();
-    caches.enable_kontiki_api();
     let mut events = Vec::new();
     for _ in 0..4 {
         let requests = plan_after(1, &caches, &CONTROLLER, CLAIM).steps.into_iter().flat_map(|step| step.requests);

@@ -187,7 +187,7 @@ impl NodePlan<'_> {
         let (claim, suspicion) = (settings.key(), Suspicion::parse(annotation(volume, SUSPICION)));
         let namespace = self.caches.get(&NAMESPACES, &Key::new("", claim.namespace.clone()));
 
-        // A task's key covers only the fields of 0.2.0, so the name says what else must begin the backup again.
+        // A task's key covers only some of its fields, so the name says what else must begin the backup again.
         let Occasion { mut name, cause, verify, schedule } = occasion;
         let (is_default, may_read_live) = (cause == Cause::Default, settings.may_read_live());
         name += suspicion.newest();

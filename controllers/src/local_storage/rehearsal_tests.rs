@@ -95,11 +95,9 @@ fn a_failure_stays_until_a_later_run_has_succeeded() {
 
 #[test]
 fn a_trial_goes_only_to_a_ready_node_with_room_that_is_not_set_apart() {
-    let of_0_2_0 = json!({client::local_storage::REPORT: json!({"pool": "p", "available": 1_u64 << 40, "takes_tasks": true}).to_string()});
     for (resource, patch) in [
         (NODE_STORAGES, json!({"status": {"available": 1 << 20}})),
         (NODES, json!({"spec": {"taints": [{"key": "edge", "effect": "NoSchedule"}]}})),
-        (NODES, json!({"metadata": {"annotations": of_0_2_0}})),
         (NODES, json!({"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}})),
     ] {
         let caches = cluster();

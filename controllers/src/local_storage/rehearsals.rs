@@ -67,7 +67,7 @@ impl NodePlan<'_> {
     pub(super) fn rehearse(&mut self) {
         for entry in self.caches.of(&BACKUP_REHEARSALS).list() {
             let run = decode::<BackupRehearsal>(&BACKUP_REHEARSALS, &entry).and_then(|it| it.status?.run);
-            let run = run.filter(|_| storage_tasks::has_storage(self.caches, self.name)).unwrap_or_default();
+            let run = run.unwrap_or_default();
             for trial in run.running.iter().filter(|trial| trial.node == self.name) {
                 let task = task_for(&entry.object.header().uid, &run, trial);
                 self.tasks.insert(storage_tasks::key(LOCAL_OWNER, &task), task);
@@ -301,9 +301,9 @@ fn origin_of(volume: &Value) -> Option<&str> {
     annotation(volume, RESTORED_FROM).split_whitespace().next()
 }
 
-/// A node with its report, if it is ready and its agent knows rehearsals.
+/// A node with its report, if it is ready and takes tasks.
 fn usable_node(caches: &Caches, name: &str) -> Option<(Value, NodeStorageStatus)> {
-    let node = get(caches, &NODES, "", name).filter(|_| storage_tasks::has_storage(caches, name))?;
+    let node = get(caches, &NODES, "", name)?;
     Node::of(&node).status().conditions().iter().find(|it| it.type_() == "Ready" && it.status() == "True")?;
     let report = report_of(caches, name).filter(|it| it.takes_tasks && condition::failure(&it.conditions).is_none())?;
     Some((node, report))

@@ -3,12 +3,11 @@
 use apimachinery::view::core::v1::{PersistentVolumeClaim as Claim, TypedObjectReference};
 use apimachinery::view::{self, View as _};
 use client::Key;
-use client::volume_backup as released;
 use kontiki_api::condition::Time;
 use kontiki_api::local_storage::{DRIVER, Form};
 use kontiki_api::node_storage::{CopyTask, NewVolume, Owner, Progress, RestoreTask, Task};
 use kontiki_api::repository::Repository;
-use kontiki_api::volume_backup::{VolumeBackup, annotation::VERSION};
+use kontiki_api::volume_backup::{CLAIM_BACKUPS_GROUP, VolumeBackup, annotation::VERSION};
 use kontiki_api::volume_restore::{Mode, VolumeRestore};
 use kontiki_api::volume_snapshot::VolumeSnapshotContent;
 use kontiki_api::{GROUP, build};
@@ -71,7 +70,7 @@ pub(super) fn of(caches: &Caches, claim: &Value, kind: &str) -> Result<Option<Fi
             return restore(caches, namespace, &backup.spec.claim_name, id, to).map(Some);
         }
         (GROUP, RESTORE_KIND) => return of_restore(caches, name, claim, to).map(Some),
-        (released::GROUP, released::KIND) => {
+        (CLAIM_BACKUPS_GROUP, "VolumeBackup") => {
             return restore(caches, namespace, name, annotation(claim, VERSION), to).map(Some);
         }
         _ => {

@@ -1,5 +1,4 @@
 use client::built_in::Component;
-use client::local_storage::{DELETE, REPORT};
 use client::storage::SELECTED_NODE;
 use kontiki_api::local_storage::image_size;
 use serde_json::json;
@@ -11,9 +10,24 @@ use crate::testing::{caches, plan_for, see};
 
 const GIB: u64 = 1 << 30;
 
-fn node(report: &Value) -> Value {
-    let metadata = json!({"name": "n1", "uid": "n1-uid", "annotations": {REPORT: (report.to_string())}});
-    json!({"apiVersion": "v1", "kind": "Node", "metadata": metadata})
+/// What a plan has if it tells the node to delete the volume `pvc-data`.
+const DELETE: &str = r#""delete":["pvc-data"]"#;
+/// What a plan has if it gives the node a task.
+const ASSIGN: &str = r#"{"spec":{"tasks":{"local."#;
+
+/// The node `n1` exists, and its NodeStorage has this status.
+fn report(caches: &Caches, status: &Value) {
+    let key = Key::new("", "n1");
+    let metadata = json!({"name": "n1", "uid": "n1-uid"});
+    if caches.get(&NODES, &key).is_none() {
+        see(caches, json!({"apiVersion": "v1", "kind": "Node", "metadata": metadata}));
+    }
+
+    let spec = caches.get(&NODE_STORAGES, &key).map_or_else(|| json!({}), |entry| json_of(&entry)["spec"].take());
+    update(
+        caches,
+        json!({"apiVersion": "kontiki.io/v1", "kind": "NodeStorage", "metadata": metadata, "spec": spec, "status": status}),
+    );
 }
 
 fn claim(name: &str, size: &str) -> Value {
@@ -45,7 +59,7 @@ fn assert_plans(caches: &Caches, item: &str, expected: &str) {
 /// A node with room for 3 GiB, the built-in classes, and their capacities.
 fn cluster() -> Caches {
     let caches = caches("");
-    see(&caches, node(&json!({"pool": "p", "available": image_size(3 * GIB, false)})));
+    report(&caches, &json!({"pool": "p", "available": image_size(3 * GIB, false)}));
     run(&caches, "storageclasses *");
     run(&caches, "nodes n1");
     caches
@@ -89,7 +103,7 @@ fn released(policy: &str) -> (Caches, Value) {
 fn the_classes_come_with_the_first_node_and_go_when_they_are_disabled() {
     let mut caches = caches("");
     assert_plans(&caches, "storageclasses *", "nothing to do");
-    see(&caches, node(&json!({"pool": "p"})));
+    report(&caches, &json!({"pool": "p"}));
     assert_plans(&caches, "csidrivers local.kontiki.io", "create csidrivers");
     assert_plans(&caches, "storageclasses *", r#"is-default-class":"true""#);
     assert_plans(&caches, "storageclasses *", "nothing to do");
@@ -120,7 +134,7 @@ fn a_users_default_class_wins_while_it_is_the_default() {
 
     let upgraded = caches("");
     see(&upgraded, own("true"));
-    see(&upgraded, node(&json!({"pool": "p"})));
+    report(&upgraded, &json!({"pool": "p"}));
     assert_plans(&upgraded, "storageclasses *", r#"is-default-class":"false""#);
     assert_plans(&upgraded, "storageclasses local", "nothing to do");
     update(&upgraded, own("false"));
@@ -141,7 +155,7 @@ fn room_is_promised_once() {
         r#"a/second {"metadata":{"annotations":{"volume.kubernetes.io/selected-node":null}"#,
     );
     let images = json!({"pvc-first": image_size(2 * GIB, false)});
-    update(&caches, node(&json!({"pool": "p", "available": image_size(2 * GIB, false), "images": images})));
+    report(&caches, &json!({"pool": "p", "available": image_size(2 * GIB, false), "images": images}));
     assert_plans(&caches, "nodes n1", "create persistentvolumes pvc-second");
     assert_plans(&caches, "nodes n1", r#""maximumVolumeSize":"0""#);
 }
@@ -163,7 +177,7 @@ fn a_claim_that_cannot_be_served_is_told_the_fix() {
         update(&caches, claim);
         assert_plans(&caches, "persistentvolumeclaims a/data", fix);
     }
-    update(&caches, node(&json!({"pool": "p", "unavailable": "install e2fsprogs"})));
+    report(&caches, &json!({"pool": "p", "unavailable": "install e2fsprogs"}));
     assert_plans(&caches, "persistentvolumeclaims a/data", "on n1, install e2fsprogs");
 }
 
@@ -193,35 +207,24 @@ fn a_volume_grows_if_the_node_has_room() {
 fn a_volume_goes_only_after_its_data() {
     let (caches, mut volume) = released("Delete");
     let plan = run(&caches, "nodes n1");
-    assert!(plan.contains(r#""local.kontiki.io/delete":"pvc-data""#) && !plan.contains("persistentvolumes"), "{plan}");
-    update(&caches, node(&json!({"pool": "p", "deleted": ["pvc-data"]})));
+    assert!(plan.contains(DELETE) && !plan.contains("persistentvolumes"), "{plan}");
+    report(&caches, &json!({"pool": "p", "deleted": ["pvc-data"]}));
     assert_plans(&caches, "nodes n1", "delete persistentvolumes pvc-data");
     volume["metadata"]["deletionTimestamp"] = crate::testing::NOW.into();
     update(&caches, volume);
     assert_plans(&caches, "nodes n1", r#""finalizers":[]"#);
-    update(&caches, node(&json!({"pool": "p"})));
+    report(&caches, &json!({"pool": "p"}));
     assert!(!run(&caches, "nodes n1").contains("finalizers"));
-}
-
-/// Gives the node a NodeStorage with these fields in its status.
-fn report(caches: &Caches, mut status: Value) {
-    status["pool"] = "p".into();
-    update(caches, json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1", "uid": "n1-uid"}}));
-    let metadata = json!({"name": "n1"});
-    update(
-        caches,
-        json!({"apiVersion": "kontiki.io/v1", "kind": "NodeStorage", "metadata": metadata, "spec": {}, "status": status}),
-    );
 }
 
 #[test]
 fn a_deleted_volume_goes_to_the_trash_and_comes_back_when_a_volume_names_it() {
     let (caches, mut volume) = released("Delete");
-    report(&caches, json!({}));
+    report(&caches, &json!({"pool": "p"}));
     for part in [r#""delete":["pvc-data"]"#, r#""claim":"a/data""#, r#""capacity":1073741824"#, r#""class":"local""#] {
         assert_plans(&caches, "nodes n1", part);
     }
-    report(&caches, json!({"deleted": ["pvc-data"], "trash": [{"handle": "pvc-data"}]}));
+    report(&caches, &json!({"pool": "p", "deleted": ["pvc-data"], "trash": [{"handle": "pvc-data"}]}));
     assert_plans(&caches, "nodes n1", "delete persistentvolumes pvc-data");
     assert_plans(&caches, "nodes n1", r#""recover":[]"#);
 
@@ -240,7 +243,7 @@ fn a_deleted_volume_goes_to_the_trash_and_comes_back_when_a_volume_names_it() {
 fn a_claim_with_the_name_of_a_deleted_one_gets_nothing_from_the_trash() {
     let caches = cluster();
     let trash = json!([{"name": "pvc-old", "handle": "pvc-old", "claim": "a/data"}]);
-    report(&caches, json!({"available": 9 * GIB, "trash": trash}));
+    report(&caches, &json!({"pool": "p", "available": 9 * GIB, "trash": trash}));
     let mut named = claim("named", "1Gi");
     named["spec"]["volumeName"] = "pvc-old".into();
     [claim("data", "1Gi"), named].into_iter().for_each(|claim| see(&caches, claim));
@@ -285,13 +288,13 @@ fn data_that_is_retained_or_shared_is_not_deleted() {
 #[test]
 fn a_claim_says_that_its_node_or_disk_is_gone() {
     let (caches, _) = bound();
-    update(&caches, node(&json!({"pool": "another"})));
+    report(&caches, &json!({"pool": "another"}));
     assert_plans(&caches, "nodes n1", "VolumeNodeGone on data: node n1 has been reinstalled");
     caches.of(&NODES).apply(client::SourceEvent::Reset(Vec::new(), 11));
     assert_plans(&caches, "nodes n1", "VolumeNodeGone on data: node n1 no longer exists");
 
     let (caches, _) = released("Delete");
-    update(&caches, node(&json!({"pool": "another"})));
+    report(&caches, &json!({"pool": "another"}));
     let plan = run(&caches, "nodes n1");
     assert!(plan.contains("kubectl delete pv pvc-data") && !plan.contains(DELETE), "{plan}");
 }
@@ -300,7 +303,7 @@ fn a_claim_says_that_its_node_or_disk_is_gone() {
 pub(super) fn finish_tasks(caches: &Caches, outcome: &Value) {
     let outcomes =
         BTreeMap::from_iter(storage_tasks::given(caches, "n1", LOCAL_OWNER).into_iter().map(|key| (key, outcome)));
-    update(caches, node(&json!({"pool": "p", "available": 9 * GIB, "takes_tasks": true, "outcomes": outcomes})));
+    report(caches, &json!({"pool": "p", "available": 9 * GIB, "takesTasks": true, "outcomes": outcomes}));
 }
 
 #[test]
@@ -314,7 +317,7 @@ fn a_claim_with_a_data_source_gets_its_volume_only_when_that_is_filled() {
     update(&caches, clone);
     assert_plans(&caches, "nodes n1", "its agent is too old");
     finish_tasks(&caches, &Value::Null);
-    assert_plans(&caches, "nodes n1", "create secrets");
+    assert!(super::backup_tests::step(&caches, "nodes n1").contains(ASSIGN));
     finish_tasks(&caches, &json!({"error": "the disk is full"}));
     assert_plans(&caches, "nodes n1", "ProvisioningFailed on clone: the disk is full");
     assert!(caches.get(&PERSISTENT_VOLUMES, &Key::new("", "pvc-clone")).is_none());
@@ -328,9 +331,9 @@ fn a_backup_is_made_when_it_is_due_or_requested() {
     use kontiki_api::volume_backup::annotation::{EVERY, REQUEST};
     for (annotations, ended, expected) in [
         (json!({EVERY: "1h"}), "2026-01-01T00:00:00Z", "wake after 3000s"),
-        (json!({EVERY: "10m"}), "2026-01-01T00:00:00Z", "create secrets"),
-        (json!({EVERY: "1d"}), "2036-01-01T00:00:00Z", "create secrets"),
-        (json!({EVERY: "off", REQUEST: "now"}), "2026-01-01T00:09:00Z", "create secrets"),
+        (json!({EVERY: "10m"}), "2026-01-01T00:00:00Z", ASSIGN),
+        (json!({EVERY: "1d"}), "2036-01-01T00:00:00Z", ASSIGN),
+        (json!({EVERY: "off", REQUEST: "now"}), "2026-01-01T00:09:00Z", ASSIGN),
         (
             json!({EVERY: "@daily"}),
             "2026-01-01T00:00:00Z",

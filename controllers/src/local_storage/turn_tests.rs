@@ -47,26 +47,21 @@ fn count(caches: &Caches, namespace: &str) -> usize {
 
 #[test]
 fn a_namespace_with_1600_pending_restores_leaves_room_for_the_others() {
-    for has_node_storage in [false, true] {
-        let caches = backed_up();
-        if has_node_storage {
-            with_node_storage(&caches, "n1");
-        }
-        (0..1600).for_each(|number| update(&caches, pending_restore(&caches, "flood", &format!("c{number}"))));
-        let plan = step(&caches, "nodes n1");
-        assert_eq!(plan.matches("WaitingForTurn").count(), 32);
-        assert!(plan.lines().count() < 50, "{plan}");
-        let first = tasks(&caches);
-        assert_eq!(first.len(), 8);
+    let caches = backed_up();
+    (0..1600).for_each(|number| update(&caches, pending_restore(&caches, "flood", &format!("c{number}"))));
+    let plan = step(&caches, "nodes n1");
+    assert_eq!(plan.matches("WaitingForTurn").count(), 32);
+    assert!(plan.lines().count() < 50, "{plan}");
+    let first = tasks(&caches);
+    assert_eq!(first.len(), 8);
 
-        [pending_restore(&caches, "flood", "a-first"), pending_restore(&caches, "other", "c")]
-            .into_iter()
-            .for_each(|it| update(&caches, it));
-        annotate(&caches, &json!({REQUEST: "now"}));
-        step(&caches, "nodes n1");
-        assert_eq!(["flood", "other", "a"].map(|namespace| count(&caches, namespace)), [8, 1, 1]);
-        assert!(first.keys().all(|key| tasks(&caches).contains_key(key)));
-    }
+    [pending_restore(&caches, "flood", "a-first"), pending_restore(&caches, "other", "c")]
+        .into_iter()
+        .for_each(|it| update(&caches, it));
+    annotate(&caches, &json!({REQUEST: "now"}));
+    step(&caches, "nodes n1");
+    assert_eq!(["flood", "other", "a"].map(|namespace| count(&caches, namespace)), [8, 1, 1]);
+    assert!(first.keys().all(|key| tasks(&caches).contains_key(key)));
 }
 
 #[test]
@@ -94,7 +89,6 @@ fn the_restores_of_many_namespaces_leave_room_for_a_backup() {
 #[test]
 fn simultaneous_requests_share_a_backup_and_a_later_one_gets_its_own() {
     let caches = backed_up();
-    caches.enable_kontiki_api();
     let ask = |name: &str| update(&caches, own("VolumeBackup", name, &json!({"claimName": "data"})));
     (0..50).for_each(|number| ask(&format!("r{number}")));
     settle(&caches);
@@ -237,7 +231,6 @@ fn a_backup_begins_again_and_verifies_after_a_restore_or_rehearsal_has_met_damag
         ("restore", "no room", None, false),
         ("restore", "it has failed", Some("a pack"), true),
         ("rehearse", "it has failed", Some("a pack"), true),
-        ("rehearse", kontiki_api::repository::UNREADABLE, None, true),
     ] {
         let caches = backed_up();
         with_node_storage(&caches, "n1");
@@ -302,7 +295,6 @@ fn a_schedule_for_a_shared_volume_is_refused_aloud() {
     annotate(&caches, &json!({EVERY: null}));
     change(&caches, &STORAGE_CLASSES, &Key::new("", "local"), &json!({"metadata": {"annotations": {EVERY: "1h"}}}));
     assert!(step(&caches, CLAIM).contains("Warning VolumeBackupFailed on data: only volumes of local.kontiki.io"));
-    caches.enable_kontiki_api();
     settle(&caches);
     assert_eq!(shown(&caches, &VOLUME_BACKUP_POLICIES), ["data  UnsupportedVolume"]);
 }

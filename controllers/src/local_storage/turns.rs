@@ -22,7 +22,7 @@ const LANE_MAX: usize = 16;
 const CROWDED: usize = 200;
 /// From this many on, only an empty lane of backups does.
 const BACKUPS_ONLY: usize = 400;
-/// So many of the largest tasks fit into the Secret of an agent of 0.2.0.
+/// So many of the largest tasks fit into a NodeStorage.
 const TASKS_MAX: usize = 800;
 /// So many of a namespace's waiting objects get an Event each minute. More would crowd out the Events of others.
 const EVENTS_MAX: usize = 32;
@@ -51,7 +51,7 @@ pub(super) struct Turns {
 }
 
 impl Turns {
-    /// Of a lane that 0.2.0 has overfilled, the tasks that the node has come to keep their places first.
+    /// In an overfilled lane, the tasks that the node has come to keep their places first.
     pub(super) fn new(given: BTreeMap<String, Task>, report: Option<&NodeStorageStatus>) -> Self {
         let error_of = |key: &str| Some(report?.outcomes.get(key)?.error.is_some());
         let mut given = Vec::from_iter(given.into_iter().filter(|(_, task)| !matches!(task, Task::Rehearse(_))));

@@ -24,7 +24,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::ingress::acme::ANNOTATION;
-use ::ingress::translate::ingress::RECORD;
 use client::cache::{Change, Subscription};
 use client::{Cache, EventRecorder, Key, Resource, panics};
 use http::Method;
@@ -36,8 +35,7 @@ use self::tasks::Issuer;
 use super::apply_plan::{delete, request};
 use super::{Acting, object_path};
 use crate::acme::requests::{Requester, can_request};
-use crate::acme::{Options, Survey, Task, WriteErrors, secret, survey};
-use crate::compat::{acme_ledger, acme_status};
+use crate::acme::{Options, Survey, Task, WriteErrors, annotation, secret, survey};
 use crate::framework::caches::resources::{
     ACME_CERTIFICATES, CONFIG_MAPS, CUSTOM_RESOURCE_DEFINITIONS, HOST_CLAIMS, INGRESS_CLASSES, INGRESSES, NAMESPACES,
     SECRETS,
@@ -91,10 +89,6 @@ fn concerns_secret(change: &Change<Digest>) -> bool {
     change.after.is_none() || both.any(|entry| entry.object.header().label(secret::LABEL).is_some())
 }
 
-fn concerns_config_map(change: &Change<Digest>) -> bool {
-    &*change.key.name == RECORD || acme_ledger::namespace_of(&change.key).is_some()
-}
-
 /// The tasks that run. Each returns its Secret, and whether its ledger could be written.
 #[derive(Default)]
 struct Running {
@@ -127,11 +121,9 @@ pub(super) async fn run(acting: Arc<Acting>, options: Option<Options>, recorder:
         caches.of(&resource).synced().await;
     }
     let mut watches = Watches::default();
-    if caches.has_kontiki_api() {
-        for resource in [ACME_CERTIFICATES, HOST_CLAIMS] {
-            caches.of(&resource).synced().await;
-            watches.watch(caches, resource, |_| true);
-        }
+    for resource in [ACME_CERTIFICATES, HOST_CLAIMS] {
+        caches.of(&resource).synced().await;
+        watches.watch(caches, resource, |_| true);
     }
     // The challenges of the last leader's orders are void.
     if let Some(void) = caches.get(&CONFIG_MAPS, &challenges::key()) {
@@ -159,7 +151,6 @@ pub(super) async fn run(acting: Arc<Acting>, options: Option<Options>, recorder:
                 watches.changed.notify_one();
             }
             watches.watch(caches, SECRETS, concerns_secret);
-            watches.watch(caches, CONFIG_MAPS, concerns_config_map);
             tasks.into_iter().for_each(|task| running.start(issuer, task));
         }
         store::apply(&acting, writes, |secret| running.hosts.contains_key(secret)).await;
@@ -191,8 +182,8 @@ pub(super) async fn run(acting: Arc<Acting>, options: Option<Options>, recorder:
 /// Writes a requester's notices to its annotation, and records an Event for each that is new.
 async fn report(acting: &Acting, recorder: &EventRecorder, requester: &Requester) {
     let Requester { resource, metadata, notices, .. } = requester;
-    let lines = Vec::from_iter(notices.0.iter().map(|(reason, message)| acme_status::line(reason.as_str(), message)));
-    let Some(patch) = acme_status::patch(metadata, &lines) else { return };
+    let lines = Vec::from_iter(notices.0.iter().map(|(reason, message)| annotation::line(reason.as_str(), message)));
+    let Some(patch) = annotation::patch(metadata, &lines) else { return };
     let path = object_path(resource, &Key::new(metadata.namespace.as_str(), metadata.name.as_str()), "");
     let written = request(&acting.client, Method::PATCH, &path, Some(&patch)).await;
     // The object has changed, which brings another survey.
@@ -200,11 +191,10 @@ async fn report(acting: &Acting, recorder: &EventRecorder, requester: &Requester
         return;
     }
     let about = requester.reference();
-    for ((reason, message), _) in
-        notices.0.iter().zip(&lines).filter(|(_, line)| !acme_status::has_line(metadata, line))
+    for ((reason, message), _) in notices.0.iter().zip(&lines).filter(|(_, line)| !annotation::has_line(metadata, line))
     {
         let name = reason.as_str();
-        let message = acme_status::one_line(message);
+        let message = annotation::one_line(message);
         recorder.record(if reason.is_failure() {
             warning(&about, name, message)
         } else {

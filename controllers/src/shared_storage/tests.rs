@@ -1,7 +1,5 @@
 //! The life of a shared volume.
 
-use client::local_storage::REPORT;
-
 use super::*;
 use crate::framework::caches::Caches;
 use crate::framework::plan::Action;
@@ -13,22 +11,42 @@ const CLAIM: &str = "{apiVersion: v1, kind: PersistentVolumeClaim, \
                      metadata: {name: c, namespace: a, uid: u, annotations: {volume.kubernetes.io/storage-provisioner: shared.kontiki.io}}, \
                      spec: {storageClassName: files, accessModes: [ReadWriteMany], resources: {requests: {storage: 1Gi}}}}";
 
-/// Shows the caches a node with the client that reports this for each of its tasks.
-fn see_node(caches: &Caches, revision: u32, ready: &str, outcome: Option<Value>) {
-    let keys = storage_tasks::given(caches, "n1", "pvc-u").into_iter();
-    let report = json!({"engines": ["nfs"], "outcomes": BTreeMap::from_iter(keys.filter_map(|key| Some((key, outcome.clone()?))))});
-    let metadata =
-        json!({"name": "n1", "resourceVersion": revision.to_string(), "annotations": {REPORT: (report.to_string())}});
-    let status = json!({"conditions": [{"type": "Ready", "status": ready}]});
-    see(caches, json!({"apiVersion": "v1", "kind": "Node", "metadata": metadata, "status": status}));
+/// Shows the caches a newer revision of an object.
+fn update(caches: &Caches, mut object: Value) {
+    let revision = caches.of(&NODES).revision().max(caches.of(&NODE_STORAGES).revision());
+    object["metadata"]["resourceVersion"] = (revision + 1).to_string().into();
+    see(caches, object);
 }
 
-/// Returns the plan as text, and shows the caches what it creates.
+/// Shows the caches a node with the client that reports this for each of its tasks.
+fn see_node(caches: &Caches, ready: &str, outcome: Option<Value>) {
+    let metadata = json!({"name": "n1"});
+    let status = json!({"conditions": [{"type": "Ready", "status": ready}]});
+    update(caches, json!({"apiVersion": "v1", "kind": "Node", "metadata": metadata, "status": status}));
+
+    let tasks = storage_tasks::given_tasks(caches, "n1", "pvc-u");
+    let outcomes = BTreeMap::from_iter(tasks.keys().filter_map(|key| Some((key, outcome.clone()?))));
+    let status = json!({"pool": "p", "engines": ["nfs"], "outcomes": outcomes});
+    let spec = json!({"tasks": tasks});
+    update(
+        caches,
+        json!({"apiVersion": "kontiki.io/v1", "kind": "NodeStorage", "metadata": metadata, "spec": spec, "status": status}),
+    );
+}
+
+/// Returns the plan as text, and shows the caches what it creates, and the tasks that it gives.
 fn run(caches: &Caches) -> String {
     let plan = plan_for(caches, &CONTROLLER, "persistentvolumes pvc-u");
     for request in plan.steps.iter().flat_map(|step| &step.requests) {
-        if let Action::Create { body, .. } = &request.action {
-            see(caches, body.clone());
+        match &request.action {
+            Action::Create { body, .. } => see(caches, body.clone()),
+            Action::Patch { resource, key, patch, .. } if *resource == NODE_STORAGES => {
+                let mut storage = json_of(&caches.get(resource, key).unwrap());
+                storage["spec"] = patch["spec"].clone();
+                storage["spec"]["tasks"].as_object_mut().unwrap().retain(|_, task| !task.is_null());
+                update(caches, storage);
+            }
+            _ => {}
         }
     }
     plan.to_string()
@@ -37,17 +55,17 @@ fn run(caches: &Caches) -> String {
 #[test]
 fn the_volume_is_created_only_after_its_directory() {
     let caches = caches(&[CLASS, CLAIM].join("\n---\n"));
-    see_node(&caches, 11, "Unknown", None);
+    see_node(&caches, "Unknown", None);
     assert!(run(&caches).contains("install the package nfs-common"));
-    see_node(&caches, 12, "True", None);
-    assert!(run(&caches).starts_with("create secrets kube-system/storage-tasks.kontiki.io.n1"));
+    see_node(&caches, "True", None);
+    assert!(run(&caches).contains(r#"{"provide":"#));
     assert_eq!(run(&caches), "nothing to do\n");
-    see_node(&caches, 13, "True", Some(json!({"error": "cannot mount"})));
+    see_node(&caches, "True", Some(json!({"error": "cannot mount"})));
     assert!(run(&caches).contains("ProvisioningFailed on c: on node n1, cannot mount"));
-    see_node(&caches, 14, "True", Some(json!({})));
+    see_node(&caches, "True", Some(json!({})));
     assert!(run(&caches).starts_with("create persistentvolumes"));
     let withdrawal = run(&caches);
-    assert!(withdrawal.starts_with("patch secrets") && withdrawal.contains(":null"), "{withdrawal}");
+    assert!(withdrawal.starts_with("patch nodestorages") && withdrawal.contains(":null"), "{withdrawal}");
 }
 
 #[test]
@@ -66,9 +84,9 @@ fn only_a_released_volume_with_the_policy_delete_loses_its_directory() {
         (vec![volume("v", "Released", "Delete"), volume("twin", "Available", "Retain")], false),
     ] {
         let caches = caches(&volumes.join("\n---\n"));
-        see_node(&caches, 11, "True", None);
-        assert_eq!(run(&caches).contains("create secrets"), deletes, "{volumes:?}");
-        see_node(&caches, 12, "True", Some(json!({})));
+        see_node(&caches, "True", None);
+        assert_eq!(run(&caches).contains(r#"{"remove":"#), deletes, "{volumes:?}");
+        see_node(&caches, "True", Some(json!({})));
         assert_eq!(run(&caches).contains("delete persistentvolumes"), deletes, "{volumes:?}");
     }
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use arc_swap::ArcSwap;
 use http::Method;
 
-use crate::acme_terms::CHALLENGE_PATH;
+use crate::acme::CHALLENGE_PATH;
 
 /// The responses, by token.
 #[derive(Default)]

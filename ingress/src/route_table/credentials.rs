@@ -28,6 +28,13 @@ pub struct Certificate {
     pub key: String,
 }
 
+impl Credentials {
+    /// These certificates, and nothing else.
+    pub fn of_certificates(certificates: BTreeMap<String, Certificate>) -> Self {
+        Self { certificates, ..Self::default() }
+    }
+}
+
 impl fmt::Debug for Credentials {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Credentials").finish_non_exhaustive()

@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     fn snapshot(table: &serde_json::Value) -> Snapshot {
-        let raw = |json: &serde_json::Value| serde_json::value::to_raw_value(json).unwrap();
+        let raw = |json: &serde_json::Value| serde_json::value::to_raw_value(&json!([14, json])).unwrap();
         Snapshot { table: decode(raw(table)).unwrap(), credentials: decode(raw(&json!({}))).unwrap() }
     }
 
@@ -146,14 +146,11 @@ mod tests {
     fn a_table_is_stored_in_the_form_in_which_it_arrived() {
         let tables = tempfile::tempdir().unwrap();
         let last = LastTable { directory: tables.path().to_owned(), secret: Some("own".into()), token: "none".into() };
-        let table = |rule| json!({"listeners": [{"port": 80, "hosts": [{"rules": [rule]}]}]});
-        for table in [table(json!({"allow_sources": ["\"Later\""]})), json!([14, table(json!({"guards": ["Later"]}))])]
-        {
-            write(tables.path(), &last.key().unwrap(), &snapshot(&table)).unwrap();
-            let loaded = last.load().unwrap();
-            assert_eq!(loaded.table.json.get(), table.to_string());
-            assert_eq!(loaded.table().listeners[0].hosts[0].rules[0].guards, [crate::route_table::Guard::Unknown]);
-        }
+        let table = json!({"listeners": [{"port": 80, "hosts": [{"rules": [{"guards": ["Later"]}]}]}]});
+        write(tables.path(), &last.key().unwrap(), &snapshot(&table)).unwrap();
+        let loaded = last.load().unwrap();
+        assert_eq!(loaded.table.json.get(), json!([14, table]).to_string());
+        assert_eq!(loaded.table().listeners[0].hosts[0].rules[0].guards, [crate::route_table::Guard::Unknown]);
     }
 
     #[test]

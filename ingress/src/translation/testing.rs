@@ -21,12 +21,12 @@ use tokio::{
 
 use super::{Cluster, Configuration};
 use crate::proxy::{Options, Proxy};
+use crate::route_table::format::decode;
 use crate::route_table::parts::{self, Kind};
-use crate::route_table::{Format, format::decode};
 
-/// What a proxy makes of the documents in this format.
-pub(crate) fn republished(configuration: &Configuration, format: Format) -> Configuration {
-    let json = |kind| parts::join::<Box<RawValue>>(&configuration.document(kind, format).split().unwrap()).unwrap();
+/// What a proxy makes of the documents.
+fn republished(configuration: &Configuration) -> Configuration {
+    let json = |kind| parts::join::<Box<RawValue>>(&configuration.document(kind).split().unwrap()).unwrap();
     Configuration {
         table: decode(&json(Kind::Routes)).unwrap(),
         credentials: decode(&json(Kind::Certificates)).unwrap(),
@@ -140,9 +140,7 @@ impl Served {
         }
         // Whatever is served in a test must also reach a proxy unchanged.
         let configuration = Configuration { table, credentials: configuration.credentials.clone() };
-        for format in [Format::Legacy, Format::Typed] {
-            assert_eq!(republished(&configuration, format), configuration, "{format:?}");
-        }
+        assert_eq!(republished(&configuration), configuration);
         self.proxy.serve(&configuration.table, &configuration.credentials);
     }
 

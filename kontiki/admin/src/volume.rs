@@ -18,7 +18,6 @@ use crate::{
 mod backups;
 pub(crate) mod catalog;
 pub(crate) mod cluster;
-mod compat;
 pub(crate) mod inventory;
 mod listing;
 pub mod lost_site;

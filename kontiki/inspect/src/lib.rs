@@ -2,7 +2,6 @@
 
 mod any_kind;
 pub mod args;
-mod compat;
 pub mod history;
 pub mod ui;
 pub mod why;

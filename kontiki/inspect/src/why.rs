@@ -22,6 +22,7 @@ use crate::{
 };
 
 mod acme;
+mod acme_status;
 mod annotations;
 mod cluster;
 mod devices;
@@ -238,7 +239,7 @@ fn diagnose(world: &World, subject: &Subject, object: &Object) -> Finding {
         Object::ApiService(service) => cluster::api_service(world, service),
         Object::Other(other) if own_kinds::TYPES.contains(&&subject.r#type) => own_kinds::diagnose(subject, other),
         Object::Other(other) if subject.r#type == acme::CERTIFICATES => acme::diagnose(subject, other),
-        Object::Other(other) if subject.r#type.group() == ::ingress::translate::gateway::GROUP => {
+        Object::Other(other) if subject.r#type.group() == ::ingress::translation::gateway::GROUP => {
             gateway::diagnose(world, subject, other)
         }
         Object::Other(other) => cluster::conditions(subject, &other.status),

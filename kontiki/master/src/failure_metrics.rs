@@ -17,6 +17,7 @@ use prometheus_client::{
 use store::Store;
 use tokio_util::sync::CancellationToken;
 
+mod acme_status;
 mod certificates;
 mod not_ready;
 mod quorum;

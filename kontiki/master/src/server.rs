@@ -221,6 +221,7 @@ async fn serve(
     tasks.spawn(damaged_files::report(store.clone(), master.name.clone(), api.clone(), parts.clone()).boxed());
     tasks.spawn(systemd::report_master(api.clone(), stop.clone(), parts.clone()).boxed());
     tasks.spawn(cluster_status::run(upgrades.clone(), parts.clone()).boxed());
+    tasks.spawn(crate::migration::run(upgrades.clone(), parts.clone()).boxed());
     tasks.spawn(upgrades.run(restart.clone(), args.disable_upgrade, parts.clone()).boxed());
     tasks.spawn(api_vip::run(store.clone(), args.api_vip, master.address, parts.clone()).boxed());
     tasks.spawn(backups::run(backups, api.clone(), parts.clone()).boxed());

@@ -4,7 +4,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use api::status::{Reason, Status};
 use axum::{
     Json, Router,
@@ -14,13 +14,11 @@ use axum::{
     response::{IntoResponse as _, Response},
     routing::any,
 };
-use client::storage_tasks::{NAMESPACE, secret_name, tasks_in};
-use k8s_openapi::api::core::v1::Secret;
 use kontiki_access::routes::NO_BACKUP_PLACE;
 use kontiki_api::{
     build,
     node_storage::{NodeStorage, Task},
-    repository::{ACCESS, Access, ROUTE, Repository, SESSION, Session},
+    repository::{ROUTE, Repository, SESSION, Session},
 };
 use kontiki_backup::{
     key::RecoveryKey,
@@ -85,7 +83,6 @@ fn respond(result: Result<Response>) -> Response {
 #[derive(Debug, PartialEq, Eq)]
 enum Target<'a> {
     Repository,
-    Access,
     Session,
     Directory(&'a str),
     /// Its path in the repository, and the SHA-256 of its content unless it is the configuration.
@@ -97,7 +94,6 @@ fn parse(path: &str) -> Option<(Repository, Target<'_>)> {
     let ([namespace, claim], rest) = parts.split_first_chunk()?;
     let target = match *rest {
         [""] => Target::Repository,
-        [ACCESS] => Target::Access,
         [SESSION] => Target::Session,
         [CONFIG] => Target::File(CONFIG.to_owned(), None),
         [kind, ""] if KINDS.contains(&kind) => Target::Directory(kind),
@@ -145,24 +141,14 @@ async fn serve(State(routes): State<Arc<Routes>>, Path(path): Path<String>, requ
 }
 
 impl Routes {
-    /// Those of its NodeStorage, and those that are still in the Secret of an earlier release.
     async fn tasks_of(&self, node: &str) -> Result<Vec<Task>> {
-        let secrets = kube::Api::<Secret>::namespaced(self.client.clone(), NAMESPACE);
-        // A task moves from the Secret to the object, so this order finds it in one of them.
-        let secret = secrets.get_opt(&secret_name(node).context("the node's name is too long")?).await?;
         let storage = kube::Api::<NodeStorage>::all(self.client.clone()).get_opt(node).await?.unwrap_or_default();
-        Ok(secret.map(tasks_in).unwrap_or_default().into_values().chain(storage.spec.tasks.into_values()).collect())
+        Ok(storage.spec.tasks.into_values().collect())
     }
 
     async fn is_being_read(&self, name: &Repository) -> Result<bool> {
-        let all = ListParams::default();
-        let secrets = kube::Api::<Secret>::namespaced(self.client.clone(), NAMESPACE).list(&all).await?.items;
-        let storages = match kube::Api::<NodeStorage>::all(self.client.clone()).list(&all).await {
-            Err(kube::Error::Api(status)) if status.code == StatusCode::NOT_FOUND => Vec::new(),
-            listed => listed?.items,
-        };
-        let mut tasks = secrets.into_iter().flat_map(tasks_in).chain(storages.into_iter().flat_map(|it| it.spec.tasks));
-        Ok(tasks.any(|(_, task)| read_by(&task) == Some(name)))
+        let storages = kube::Api::<NodeStorage>::all(self.client.clone()).list(&ListParams::default()).await?;
+        Ok(storages.items.iter().flat_map(|it| it.spec.tasks.values()).any(|task| read_by(task) == Some(name)))
     }
 
     fn location(&self) -> Result<&Location> {
@@ -220,10 +206,6 @@ impl Routes {
         }
         let (repository, done) = (restic::Repository::new(&storage, &name.to_string()), StatusCode::OK.into_response());
         Ok(match (target, request.method.as_str()) {
-            (Target::Access, "GET") => {
-                let Session { password, exists, .. } = self.session(&storage, name, false).await?;
-                Json(Access { password, exists }).into_response()
-            }
             (Target::Session, method @ ("GET" | "POST")) => {
                 Json(self.session(&storage, name, method == "POST").await?).into_response()
             }

@@ -1,14 +1,13 @@
 //! `kontiki ingress-proxy`: what the pods of the built-in Ingress and Gateway proxy run.
 
-use std::{net::IpAddr, num::NonZero, path::PathBuf};
+use std::{collections::BTreeMap, net::IpAddr, num::NonZero, path::PathBuf};
 
 use anyhow::{Context as _, Result};
 use clap::{ArgAction, Args, builder::BoolishValueParser};
 use ingress::{
     address_range,
     proxy::{Options, Proxy},
-    route_table::ADMIN_PORT,
-    table::{Certificates, Table},
+    route_table::{ADMIN_PORT, Certificate, Credentials, Table},
     table_watch::{self, Snapshot},
 };
 use ipnet::IpNet;
@@ -62,7 +61,7 @@ fn ranges(text: &str) -> Result<Ranges, String> {
 struct TableFile {
     table: Table,
     #[serde(default)]
-    certificates: Certificates,
+    certificates: BTreeMap<String, Certificate>,
 }
 
 /// Runs the proxy until a signal stops it.
@@ -86,7 +85,7 @@ async fn serve(args: &IngressProxyArgs, threads: usize) -> Result<()> {
     let proxy = Proxy::start(options)?;
     if let Some(path) = &args.table_file {
         let file = read(path).with_context(|| format!("cannot read {}", path.display()))?;
-        proxy.apply(&file.table, &file.certificates);
+        proxy.serve(&file.table, &Credentials::of_certificates(file.certificates));
     }
     let (sender, mut snapshots) = watch::channel(None::<Snapshot>);
     let follow = async {

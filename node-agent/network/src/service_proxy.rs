@@ -6,7 +6,6 @@
 //! connections survive updates and agent restarts.
 
 mod claims;
-mod compat;
 mod external_ips;
 mod frontends;
 mod health_checks;
@@ -21,7 +20,6 @@ mod ruleset;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,7 +44,6 @@ use crate::network::veth::hex;
 use crate::pod_health;
 use crate::services::{Services, cluster_ips};
 use claims::{Claims, Update};
-pub use compat::reset_api_connections;
 use external_ips::Protected;
 use frontends::{Place, Proxied};
 use health_checks::HealthChecks;
@@ -287,10 +284,7 @@ pub async fn clean_up(agent: &str) -> io::Result<()> {
 
 /// Resets the connections that the Service `kubernetes` has led from this node and its pods to `master`.
 pub async fn reset_lost_master(network: &PodNetwork, services: &Services, master: &LostMaster) -> io::Result<()> {
-    reset_master(network, services, master.address()).await
-}
-
-async fn reset_master(network: &PodNetwork, services: &Services, master: SocketAddr) -> io::Result<()> {
+    let master = master.address();
     let (table, addresses) = (table(network.agent()), cluster_ips(services.get(&api_service()).as_deref()));
     let reset = move || {
         addresses.into_iter().try_for_each(|service| reset::reset(&table, service, (master.ip(), master.port())))

@@ -1,8 +1,6 @@
 //! Keeps this node's NodeStorage: takes its [`tasks`] and deletions from it, and reports the pool and the outcomes in its status.
 //!
-//! The agent creates the object, and does so again if it is deleted. The API refuses that while an upgrade can be rolled back, and
-//! the report then goes to [`compat`]. It leaves that place only when the object is seen to have a status, so the controllers always
-//! find one. Nothing is started or withdrawn before both places have been read.
+//! The agent creates the object, and does so again if it is deleted. Nothing is started or withdrawn before it has been read.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +16,7 @@ use kube::api::PostParams;
 use kube::{Api, Resource as _};
 use node_agent_runtime::runtime::Runtime;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use super::plugins::device::MKFS_EXT4;
 use super::plugins::local::pool::Pool;
@@ -27,18 +25,15 @@ use super::tasks::{self, Node as TaskNode, runner::Runner};
 use super::{VolumeError, VolumeManager};
 use crate::base::api_errors::ErrorLog;
 use crate::base::config::Config;
-use crate::compat::{self, SecretTasks};
 use crate::pod::table::PodTable;
 
 const FAILED: &str = "LocalStorageFailed";
 const INTERVAL: Duration = Duration::from_secs(10);
 /// While a volume to delete is still in use, or the report could not be sent.
 const RETRY: Duration = Duration::from_secs(1);
-/// How often the API is asked whether it accepts the object by now.
-const REFUSED_RETRY: Duration = Duration::from_secs(20);
 /// A request that hangs must not hold up the tasks.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
-/// What the list of stored volumes may take. A Node has 256 KiB for all annotations.
+/// What the list of stored volumes may take. It is written with every report.
 const STORED_BYTES_MAX: usize = 112 << 10;
 
 /// What the report needs.
@@ -57,12 +52,9 @@ struct Reporter {
     inputs: Arc<Inputs>,
     api: Api<NodeStorage>,
     runner: Runner,
-    secret_tasks: SecretTasks,
     /// The changes of the object, from when it is known to be served.
     watch: Option<BoxStream<'static, SourceEvent>>,
     object: Option<NodeStorage>,
-    /// When the API last refused to create it.
-    refused: Option<Instant>,
 }
 
 /// Runs until it is dropped.
@@ -74,10 +66,8 @@ pub(crate) async fn run(inputs: Inputs) {
         inputs: Arc::new(inputs),
         api: Api::all(config.client.clone()),
         runner: Runner::new(TaskNode { config, manager, runtime, table, kept_free }).await,
-        secret_tasks: SecretTasks::default(),
         watch: None,
         object: None,
-        refused: None,
     };
     loop {
         let (node, mut pause) = (own.borrow_and_update().clone(), INTERVAL);
@@ -114,66 +104,49 @@ async fn bounded<T>(request: impl Future<Output = kube::Result<T>>) -> kube::Res
 impl Reporter {
     /// Follows the work that is given, reports, and returns the pause until the next step.
     async fn step(&mut self, node: &Node) -> kube::Result<Duration> {
-        if self.object.is_none() && self.refused.is_none_or(|refused| refused.elapsed() >= REFUSED_RETRY) {
+        let Some(mut object) = self.object.clone() else {
             self.create(node).await?;
-            if self.refused.is_none() {
-                // The watch delivers the object.
-                return Ok(INTERVAL);
-            }
-        }
-        let (config, mut spec) = (self.inputs.config.clone(), self.object.clone().unwrap_or_default().spec);
-        bounded(self.secret_tasks.add_to(&mut spec, &config.client, node)).await?;
-        let (on_node, in_object) = (compat::report_in(node), self.object.as_ref().and_then(|it| it.status.clone()));
-        let sent = in_object.as_ref().or(on_node.as_ref());
-        self.runner.follow(std::mem::take(&mut spec.tasks), sent);
-        let status = self.survey(&spec, sent).await;
+            // The watch delivers the object.
+            return Ok(INTERVAL);
+        };
+
+        let (mut spec, sent) = (object.spec.clone(), object.status.take());
+        self.runner.follow(std::mem::take(&mut spec.tasks), sent.as_ref());
+        let status = self.survey(&spec, sent.as_ref()).await;
         let is_served = status.deleted.len() == spec.delete.len() && spec.recover.is_empty();
-        let pause = if is_served { INTERVAL } else { RETRY };
-        match self.object.clone() {
-            Some(mut object) if in_object.as_ref().is_none_or(|sent| differs(sent, &status)) => {
-                object.status = Some(status);
-                match bounded(self.api.replace_status(&config.node_name, &PostParams::default(), &object)).await {
-                    // The watch is about to deliver a controller's change.
-                    Err(kube::Error::Api(refusal)) if refusal.code == 409 => return Ok(RETRY),
-                    written => drop(written?),
-                }
+
+        if sent.is_none_or(|sent| differs(&sent, &status)) {
+            object.status = Some(status);
+            match bounded(self.api.replace_status(&self.inputs.config.node_name, &PostParams::default(), &object)).await
+            {
+                // The watch is about to deliver a controller's change.
+                Err(kube::Error::Api(refusal)) if refusal.code == 409 => return Ok(RETRY),
+                written => drop(written?),
             }
-            Some(_) if on_node.is_some() => {
-                bounded(compat::set_report(&config.client, &config.node_name, None)).await?
-            }
-            None if !status.pool.is_empty() && on_node.is_none_or(|sent| differs(&sent, &as_on_node(&status))) => {
-                bounded(compat::set_report(&config.client, &config.node_name, Some(status))).await?;
-            }
-            Some(_) | None => {}
         }
-        Ok(pause)
+        Ok(if is_served { INTERVAL } else { RETRY })
     }
 
-    /// Creates the object unless it exists, and starts to watch it; or notes that the cluster does not have the kind yet.
+    /// Creates the object unless it exists, and starts to watch it.
     async fn create(&mut self, node: &Node) -> kube::Result<()> {
         let config = &self.inputs.config;
         let mut object = NodeStorage::new(&config.node_name, NodeStorageSpec::default());
         object.metadata.owner_references = node.owner_ref(&()).map(|owner| vec![owner]);
         match bounded(self.api.create(&PostParams::default(), &object)).await {
-            Err(kube::Error::Api(refusal)) if matches!(refusal.code, 403 | 404) => {
-                self.refused = Some(Instant::now());
-                return Ok(());
-            }
             Err(kube::Error::Api(refusal)) if refusal.code == 409 => {}
             created => drop(created?),
         }
         let all = Selection::all(Resource::new(kontiki_api::GROUP, kontiki_api::VERSION, "nodestorages"));
         let own = all.with_fields(format!("metadata.name={}", config.node_name));
         self.watch.get_or_insert_with(|| HttpSource::new(config.client.clone()).list_and_watch(own));
-        self.refused = None;
         Ok(())
     }
 
     /// The status as it is now. If the pool cannot be read, it is the last one with the reason.
     async fn survey(&mut self, spec: &NodeStorageSpec, sent: Option<&NodeStorageStatus>) -> NodeStorageStatus {
         let (sent, now) = (sent.cloned().unwrap_or_default(), apimachinery::clock::now());
-        let (inputs, spec, is_final) = (self.inputs.clone(), spec.clone(), self.object.is_some());
-        let (mut status, ready) = match on_thread(move || survey_pool(&inputs, &spec, is_final)).await {
+        let (inputs, spec) = (self.inputs.clone(), spec.clone());
+        let (mut status, ready) = match on_thread(move || survey_pool(&inputs, &spec)).await {
             Ok(status) => {
                 (status, Condition::ready(Status::True, "PoolOpen", "the node can use its local volumes", now))
             }
@@ -189,18 +162,8 @@ impl Reporter {
     }
 }
 
-/// What the annotation of 0.2.0 can hold of it.
-fn as_on_node(status: &NodeStorageStatus) -> NodeStorageStatus {
-    let mut status = status.clone();
-    status.conditions.clear();
-    status.progress.clear();
-    status.trash.clear();
-    status
-}
-
-/// Serves the requests to delete and to recover, and describes the pool as it is then. It blocks. `is_final` says that the cluster cannot be
-/// rolled back to 0.2.0.
-fn survey_pool(inputs: &Inputs, spec: &NodeStorageSpec, is_final: bool) -> Result<NodeStorageStatus, VolumeError> {
+/// Serves the requests to delete and to recover, and describes the pool as it is then. It blocks.
+fn survey_pool(inputs: &Inputs, spec: &NodeStorageSpec) -> Result<NodeStorageStatus, VolumeError> {
     let pool = Pool::of(&inputs.config.dir);
     let failed = |error: std::io::Error| unmet(format!("cannot use the directory of local volumes: {error}"));
     let is_deleted = |handle: &&String| {
@@ -214,8 +177,6 @@ fn survey_pool(inputs: &Inputs, spec: &NodeStorageSpec, is_final: bool) -> Resul
         })
     };
     let mut status = NodeStorageStatus { pool: pool.open().map_err(failed)?, ..NodeStorageStatus::default() };
-    // On a full disk, the deletions must still be served.
-    pool.allow_wrappers(is_final).ok();
     for handle in spec.recover.iter().filter(|handle| is_handle(handle)) {
         if let Err(error) = pool.recover(handle) {
             warn(inputs, "VolumeFailedRecover", format!("cannot recover the local volume {handle}: {error}"));

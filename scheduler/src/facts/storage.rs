@@ -118,7 +118,7 @@ pub(crate) fn volume(object: &StoredObject) -> Option<Arc<Volume>> {
     let mut volume = Volume::new(&object);
     // A restore brings the data to wherever the pod is placed.
     let annotation = |name| storage::annotation(&object.metadata, name);
-    if let Some(nodes) = annotation(client::local_storage::HOLD).and(annotation(storage::CANDIDATE_NODES)) {
+    if let Some(nodes) = annotation(kontiki_api::local_storage::HOLD).and(annotation(storage::CANDIDATE_NODES)) {
         let (key, operator) = ("kubernetes.io/hostname".to_owned(), "In".to_owned());
         let values = Some(nodes.split(',').map(str::to_owned).collect());
         let match_expressions = Some(vec![core::NodeSelectorRequirement { key, operator, values }]);

@@ -4,11 +4,11 @@ use std::fs;
 
 use crate::{complain, root};
 
-/// The formats that masters and agents write at feature level 1.
-const FIRST_LEVEL: &str = "
+/// The formats that masters and agents write at feature level 2.
+const FORMATS: &str = "
     apiserver/src/registry/storage/encryption.rs: const VERSION: u8 = 1;
     api/kontiki/src/revocation.rs: const FORMAT: u32 = 1;
-    controllers/src/compat/acme_ledger.rs: const FORMAT: u32 = 8;
+    ingress/src/route_table/format.rs: const FORMAT: u32 = 14;
     ingress/src/table_watch/last_table.rs: const FORMAT: u32 = 3;
     kontiki/backup/src/archive.rs: const FORMAT: u32 = 4;
     kontiki/master/src/manifests/claims.rs: const FORMAT: u32 = 7;
@@ -28,8 +28,8 @@ const FIRST_LEVEL: &str = "
 ";
 
 #[test]
-fn the_formats_of_the_first_feature_level_stay() {
-    let rows = FIRST_LEVEL.lines().filter_map(|row| row.trim().split_once(": "));
+fn the_formats_of_the_current_feature_level_stay() {
+    let rows = FORMATS.lines().filter_map(|row| row.trim().split_once(": "));
     let has = |file: &str, line: &str| fs::read_to_string(root().join(file)).is_ok_and(|text| text.contains(line));
     let offences: Vec<_> =
         rows.filter(|(file, line)| !has(file, line)).map(|(file, it)| format!("{file}: {it}")).collect();

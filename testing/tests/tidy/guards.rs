@@ -26,7 +26,7 @@ const TREE_READERS: &[&str] =
 const NARROW_READERS: &[&str] = &[
     "controllers/src/framework/caches.rs",
     "controllers/src/service_account_token.rs",
-    "kontiki/master/src/compat/acme_status.rs",
+    "kontiki/master/src/failure_metrics/acme_status.rs",
     "kontiki/master/src/failure_metrics/not_ready.rs",
 ];
 
@@ -35,7 +35,7 @@ const RAW_VALUE_USERS: &[&str] = &[
     "apiserver/src/access/authorization/node/policy_view.rs",
     "apiserver/src/controllers/api_services/check.rs",
     "apiserver/src/remote/service_dialer/reviewer.rs",
-    "ingress/src/compat/claims.rs",
+    "ingress/src/migration.rs",
     "ingress/src/route_table/format.rs",
     "ingress/src/table_watch.rs",
     "kontiki/chaos/src/clients/watchers/kubernetes.rs",

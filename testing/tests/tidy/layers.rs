@@ -16,7 +16,7 @@ use crate::{
 
 /// The top-level modules of the crates that have a fixed order, from the top down. Other crates need no entry.
 const LAYERS: &[(&str, &str)] = &[
-    ("node-agent", "run server pod_workers node devices volumes pod compat base"),
+    ("node-agent", "run server pod_workers node devices volumes pod base"),
     (
         "store",
         "fuzz start metrics service member maintenance restore membership consensus raft storage state_machine command \
@@ -24,7 +24,7 @@ const LAYERS: &[(&str, &str)] = &[
     ),
     (
         "apiserver",
-        "start controllers pipeline handlers rest server admission compat access remote discovery watch response \
+        "start controllers pipeline handlers rest server admission access remote discovery watch response \
          registry request error config",
     ),
 ];

@@ -6,7 +6,6 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use apimachinery::{
-    storage_tasks,
     stored::{Part, StoredObject},
     view::{
         View as _,
@@ -131,12 +130,6 @@ impl NodeAuthorizer {
                 | ("resource.k8s.io", "resourceslices", "", "get" | "update" | "patch" | "delete") => is_bound(),
                 ("certificates.k8s.io", "podcertificaterequests", "", "list" | "watch")
                 | ("resource.k8s.io", "resourceslices", "", "list" | "watch" | "deletecollection") => is_selected(),
-                ("", "secrets", "", "get")
-                    if namespace == storage_tasks::NAMESPACE
-                        && storage_tasks::secret_name(node).is_some_and(|own| own == name) =>
-                {
-                    true
-                }
                 ("", "secrets", "", "get" | "list" | "watch") => {
                     is_referenced()
                         || self.mounts_with(node, namespace, name)

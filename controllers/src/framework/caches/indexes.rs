@@ -31,7 +31,7 @@ pub(super) fn terms_of(resource: &Resource) -> Terms<Digest> {
             |entry| storage::volume_terms(entry).into_iter().chain(local_volumes::term(entry)).collect()
         }
         () if *resource == VOLUME_ATTACHMENTS => storage::attachment_terms,
-        () if [super::resources::NODE_STORAGES, super::resources::SECRETS].contains(resource) => storage_tasks::owners,
+        () if *resource == super::resources::NODE_STORAGES => storage_tasks::owners,
         () if *resource == super::resources::VOLUME_BACKUPS => storage_tasks::backup_terms,
         () if *resource == super::resources::VOLUME_SNAPSHOT_CONTENTS => local_volumes::content_terms,
         () if *resource == client::resource_claims::RESOURCE_CLAIMS => devices::claim_terms,

@@ -4,38 +4,30 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use client::Key;
 use client::cache::Entry;
-use client::storage_tasks::{NAMESPACE, secret_name};
 use kontiki_api::shared_storage::DRIVER;
 use kontiki_api::volume_backup::VolumeBackup;
 use serde::{Deserialize, de::IgnoredAny};
 
-use super::resources::{NODE_STORAGES, PERSISTENT_VOLUME_CLAIMS, SECRETS, VOLUME_BACKUPS};
+use super::resources::{NODE_STORAGES, PERSISTENT_VOLUME_CLAIMS, VOLUME_BACKUPS};
 use super::{Cached, Caches, Digest, mentions};
 
-/// The keys of a NodeStorage's tasks, or of a Secret's entries.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Keys {
-    spec: Option<Box<Keys>>,
-    #[serde(alias = "data")]
+/// A NodeStorage, with only the keys of its tasks.
+#[derive(Deserialize)]
+struct Storage {
+    spec: TaskKeys,
+}
+
+#[derive(Deserialize)]
+struct TaskKeys {
+    #[serde(default)]
     tasks: BTreeMap<String, IgnoredAny>,
 }
 
-/// The node whose tasks a NodeStorage or a Secret holds.
-pub(crate) fn node_of(entry: &Entry<Digest>) -> Option<&str> {
-    let header = entry.object.header();
-    match &*header.namespace {
-        "" => Some(&header.name),
-        NAMESPACE => header.name.strip_prefix(&secret_name("")?),
-        _ => None,
-    }
-}
-
-/// The owners of the tasks in a NodeStorage or a Secret.
+/// The owners of the tasks in a NodeStorage.
 pub(crate) fn owners(entry: &Entry<Digest>) -> Vec<String> {
-    let Some(Ok(keys)) = node_of(entry).map(|_| entry.decode::<Keys>()) else { return Vec::new() };
-    let keys = keys.spec.map_or(keys.tasks, |spec| spec.tasks).into_keys();
-    let mut owners = Vec::from_iter(keys.filter_map(|key| Some(key.split_once('.')?.0.to_owned())));
+    let Ok(storage) = entry.decode::<Storage>() else { return Vec::new() };
+    let mut owners =
+        Vec::from_iter(storage.spec.tasks.keys().filter_map(|key| Some(key.split_once('.')?.0.to_owned())));
     owners.dedup();
     owners
 }
@@ -59,14 +51,12 @@ pub(crate) fn shared_handle(claim: &Entry<Digest>) -> Option<String> {
 impl Caches {
     /// The nodes that have a task of this owner.
     pub(crate) fn nodes_with_task(&self, owner: &str) -> BTreeSet<String> {
-        let entries = [NODE_STORAGES, SECRETS].into_iter().flat_map(|resource| self.of(&resource).by_term(owner));
-        entries.filter_map(|entry| node_of(&entry).map(str::to_owned)).collect()
+        self.of(&NODE_STORAGES).by_term(owner).iter().map(|entry| entry.object.header().name.to_string()).collect()
     }
 
     /// The owners of a node's tasks.
     pub(crate) fn owners_of_tasks(&self, node: &str) -> Vec<String> {
-        let secret = self.get(&SECRETS, &Key::new(NAMESPACE, secret_name(node).unwrap_or_default()));
-        self.get(&NODE_STORAGES, &Key::new("", node)).iter().chain(&secret).flat_map(|entry| owners(entry)).collect()
+        self.get(&NODE_STORAGES, &Key::new("", node)).map(|entry| owners(&entry)).unwrap_or_default()
     }
 
     pub(crate) fn requests_for_backups(&self, claim: &Key) -> Vec<Cached> {

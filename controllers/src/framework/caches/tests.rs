@@ -171,7 +171,7 @@ fn every_object_that_the_api_accepts_can_be_read() {
         is_readable::<rbac::v1::ClusterRole>(),
         is_readable_as::<rbac::v1::Role, serde_json::Value>(),
         is_readable_as::<rbac::v1::RoleBinding, serde_json::Value>(),
-        is_readable_as::<k8s_openapi::api::networking::v1::Ingress, ::ingress::translate::ingress::Ingress>(),
+        is_readable_as::<k8s_openapi::api::networking::v1::Ingress, ::ingress::translation::ingress::Ingress>(),
         is_readable_as::<k8s_openapi::api::networking::v1::IngressClass, crate::ingress::class::Class>(),
         is_readable::<k8s_openapi::api::networking::v1::ServiceCIDR>(),
         is_readable::<resource::v1::DeviceTaintRule>(),

@@ -19,14 +19,8 @@ fn site(namespace: &str, class: &str, host: &str) -> String {
     format!("{{kind: Ingress, metadata: {{namespace: {namespace}, name: {class}}}, spec: {{{spec}}}}}\n---\n")
 }
 
-fn committed(given: &str) -> Caches {
-    let caches = caches(given);
-    caches.enable_kontiki_api();
-    caches
-}
-
 fn served(given: &str) -> Caches {
-    let caches = committed(given);
+    let caches = caches(given);
     carry_out(&caches, plan_for(&caches, &CONTROLLER, TABLE));
     caches
 }
@@ -66,14 +60,11 @@ fn a_separate_class_has_its_own_table_and_no_node_ports() {
 
 #[test]
 fn a_separate_class_that_cannot_have_its_proxy_is_served_by_none() {
-    let given = |name: &str| own_class(DEFAULT) + &class(name, SEPARATE_CONTROLLER, "") + &site("a", name, "a.test");
-    for (caches, name, fix) in
-        [(caches(&given("lan")), "lan", "upgrade --commit"), (committed(&given("l.an")), "l.an", "no dot")]
-    {
-        assert!(plan_for(&caches, &CONTROLLER, TABLE).steps.is_empty());
-        let plan = plan_for(&caches, &CONTROLLER, &format!("ingresses a/{name}")).to_string();
-        assert!(plan.contains("NotServed") && plan.contains(fix), "{plan}");
-    }
+    let caches = caches(&(own_class(DEFAULT) + &class("l.an", SEPARATE_CONTROLLER, "") + &site("a", "l.an", "a.test")));
+    assert!(plan_for(&caches, &CONTROLLER, TABLE).steps.is_empty());
+    let plan = plan_for(&caches, &CONTROLLER, "ingresses a/l.an").to_string();
+    assert!(plan.contains("NotServed") && plan.contains("no dot"), "{plan}");
+
     let undecided = served(&(own_class(DEFAULT) + &class("lan", SEPARATE_CONTROLLER, DEFAULT) + &ingress("", "", "")));
     assert!(object(&undecided, &SERVICES, PROXY).is_null(), "the default classes have different proxies");
 }

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use client::{Key, Resource};
 use http::Method;
-use k8s_openapi::api::core::v1::ConfigMap;
 use kontiki_api::acme_certificate::AcmeCertificate;
 use kube::ResourceExt as _;
 use kube::api::{Api, PostParams};
@@ -12,9 +11,8 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::acme::ledger::{Ledger, Write};
-use crate::compat::acme_ledger;
 use crate::framework::Failure;
-use crate::framework::caches::resources::{ACME_CERTIFICATES, CONFIG_MAPS};
+use crate::framework::caches::resources::ACME_CERTIFICATES;
 use crate::runtime::apply_plan::request;
 use crate::runtime::{Acting, object_path};
 
@@ -28,27 +26,14 @@ pub(super) fn unwritten(kind: &str, key: &Key, error: kube::Error) -> String {
 
 /// Stores what the ledger says about one Secret, and waits until the next survey will see it.
 pub(super) async fn save(acting: &Acting, ledger: &mut Ledger, secret: &Key) -> Result<(), String> {
-    let (resource, revision) = if acting.caches.has_kontiki_api() {
-        let written = write_status(acting, ledger.object(&secret.name)).await;
-        let written = written.map_err(|error| unwritten("AcmeCertificate", secret, error))?;
-        let revision = written.resource_version();
-        ledger.objects.insert(secret.name.to_string(), written);
-        (ACME_CERTIFICATES, revision)
-    } else {
-        let (key, old) = (acme_ledger::key(&secret.namespace), ledger.config_map_revision.clone());
-        let new = acme_ledger::config_map(&acting.caches, &secret.namespace, &ledger.statuses, old);
-        let (api, params) =
-            (Api::<ConfigMap>::namespaced(acting.client.clone(), &key.namespace), PostParams::default());
-        let written = match ledger.config_map_revision {
-            Some(_) => api.replace(&key.name, &params, &new).await,
-            None => api.create(&params, &new).await,
-        };
-        ledger.config_map_revision = written.map_err(|error| unwritten("ConfigMap", &key, error))?.resource_version();
-        (CONFIG_MAPS, ledger.config_map_revision.clone())
-    };
+    let written = write_status(acting, ledger.object(&secret.name)).await;
+    let written = written.map_err(|error| unwritten("AcmeCertificate", secret, error))?;
+    let revision = written.resource_version();
+    ledger.objects.insert(secret.name.to_string(), written);
+
     // An order that the next survey does not see would not count toward the limits.
-    let is_seen = await_cache(acting, &resource, revision.as_deref()).await;
-    is_seen.then_some(()).ok_or_else(|| format!("the leader's cache of {resource} lags behind"))
+    let is_seen = await_cache(acting, &ACME_CERTIFICATES, revision.as_deref()).await;
+    is_seen.then_some(()).ok_or_else(|| "the leader's cache of AcmeCertificates lags behind".to_owned())
 }
 
 /// Makes the writes of a survey, except to the AcmeCertificates that tasks are writing. A later survey repeats what fails.
@@ -64,7 +49,6 @@ pub(super) async fn apply(acting: &Acting, writes: Vec<Write>, is_busy: impl Fn(
             }
             Write::Delete(key, _) if is_busy(&key) => continue,
             Write::Delete(key, revision) => delete(acting, &ACME_CERTIFICATES, &key, revision).await,
-            Write::DeleteConfigMap(key, revision) => delete(acting, &CONFIG_MAPS, &key, revision).await,
         };
         match outcome {
             Ok(()) => {}

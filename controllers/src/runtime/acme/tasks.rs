@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ::ingress::acme::{CHALLENGE_PATH, token};
-use ::ingress::table::ADMIN_PORT;
+use ::ingress::route_table::ADMIN_PORT;
 use client::{EventRecorder, Key};
 use http::{Method, Request, StatusCode};
 use instant_acme::{Account, AccountCredentials, ExternalAccountKey, NewAccount, Order};

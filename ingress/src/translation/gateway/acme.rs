@@ -1,7 +1,7 @@
 //! The certificates that a Gateway asks the ACME controller for.
 
 use super::objects::{Gateway, Listener};
-use crate::acme_terms::RequestedCertificate;
+use crate::acme::RequestedCertificate;
 
 impl Gateway {
     /// The certificates that it asks for, if it has the ACME annotation: one for each listener that ends TLS.

@@ -4,7 +4,7 @@ use serde::Deserialize;
 
 use super::objects::{Spec, Tls};
 use super::{Ingress, host_text};
-use crate::acme_terms::{NAMES_MAX, RequestedCertificate, is_requested};
+use crate::acme::{NAMES_MAX, RequestedCertificate, is_requested};
 use crate::route_table::Host;
 use crate::translation::Metadata;
 

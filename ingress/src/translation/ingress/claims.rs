@@ -17,7 +17,7 @@ use crate::route_table::Host;
 
 /// For so long a namespace keeps a name that it no longer uses, so that an Ingress can be deleted and created again.
 const RELEASE_SECONDS: u64 = 10;
-/// The bound on all claims together, in bytes of their names. Until an upgrade is committed, they must fit one ConfigMap.
+/// The bound on all claims together, in bytes of their names.
 const RECORD_BYTES_MAX: usize = 1000 << 10;
 /// What a claimant counts toward that, beside its type, host and namespace.
 const CLAIMANT_BYTES: usize = 16;

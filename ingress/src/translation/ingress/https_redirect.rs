@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::annotations::Options;
 use super::claims::host_claim;
 use super::{Builder, Hosts, Ingress, Rank, host, path_text, wildcard_over};
-use crate::acme_terms::CHALLENGE_PATH;
+use crate::acme::CHALLENGE_PATH;
 use crate::route_table::Host;
 
 /// When a route redirects.

@@ -1,14 +1,13 @@
 //! Asks for the backup of a claim, and lists its backups.
 //!
-//! Both work with the rights of a namespace's editor, through VolumeBackups. Before an upgrade is committed, there are none, and
-//! both need to read the claim's PersistentVolume.
+//! Both work with the rights of a namespace's editor, through VolumeBackups.
 
 use anyhow::{Context as _, Result, bail};
 use apimachinery::view::{Any, metadata};
 use jiff::Timestamp;
 use kontiki_api::activity::Activity;
 use kontiki_api::repository::{Backup, Repository, STATE, State};
-use kontiki_api::volume_backup::{VolumeBackup, VolumeBackupPolicy, VolumeBackupSpec, annotation::REQUEST};
+use kontiki_api::volume_backup::{VolumeBackup, VolumeBackupPolicy, VolumeBackupSpec};
 use kontiki_api::{build, condition};
 use kontiki_host::text::{age, printable};
 use kube::Resource as _;
@@ -16,7 +15,7 @@ use serde_json::json;
 
 use super::{
     annotation,
-    cluster::{Cluster, POLL, claim_path, has_code},
+    cluster::{Cluster, POLL, claim_path},
 };
 
 pub(super) fn state_of<'a>(volume: impl Into<Any<'a>>) -> State {
@@ -43,16 +42,7 @@ pub(super) async fn make(cluster: &Cluster, name: &Repository, verify: bool) -> 
         format!("{}-{}", prefix.trim_end_matches(['.', '-']), apimachinery::clock::now().strftime("%Y%m%d-%H%M%S-%3f"));
     let request = json!(VolumeBackup::new(&own, build!(VolumeBackupSpec { claim_name: name.claim.clone(), verify })));
     let all = VolumeBackup::url_path(&(), Some(&name.namespace));
-    match cluster.create(&all, &request).await {
-        Err(error) if has_code(&error, 403) || has_code(&error, 404) => {
-            anyhow::ensure!(
-                !verify,
-                "--verify needs the right to create VolumeBackups, and a committed upgrade: {error:#}"
-            );
-            return make_by_annotation(cluster, name).await;
-        }
-        created => created?,
-    };
+    cluster.create(&all, &request).await?;
     let (path, mut shown) = (format!("{all}/{own}"), String::new());
     loop {
         let json = cluster.get(&path).await?.with_context(|| format!("somebody has deleted the VolumeBackup {own}"))?;
@@ -72,31 +62,6 @@ pub(super) async fn make(cluster: &Cluster, name: &Repository, verify: bool) -> 
         {
             shown.clone_from(&ready.message);
             eprintln!("{}", printable(&shown));
-        }
-        tokio::time::sleep(POLL).await;
-    }
-}
-
-async fn make_by_annotation(cluster: &Cluster, name: &Repository) -> Result<Backup> {
-    let ask = async |request: Option<&str>| {
-        cluster.patch(&claim_path(name), &json!({"metadata": {"annotations": {REQUEST: request}}})).await
-    };
-    let request = apimachinery::clock::now().to_string();
-    cluster.local_claim(name).await?;
-    ask(Some(&request)).await?;
-    loop {
-        let (claim, volume) = cluster.local_claim(name).await?;
-        let mut state = state_of(&volume);
-        if state.request == request {
-            return state.backups.pop().context("the node reports no backup: read its log");
-        }
-        if annotation(&claim, REQUEST) != request {
-            bail!("somebody else has asked for a backup of {name} meanwhile: repeat the command when that is done");
-        }
-        if let Some(why) = state.error.filter(|_| state.failed_request == request) {
-            // Otherwise the node would keep trying.
-            ask(None).await?;
-            bail!("cannot back {name} up: {}", printable(&why));
         }
         tokio::time::sleep(POLL).await;
     }

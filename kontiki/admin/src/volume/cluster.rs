@@ -8,7 +8,6 @@ use apimachinery::view::{
     core::v1::{self, Pod},
     metadata,
 };
-use client::local_storage::{REPORT, status_in};
 use http::Method;
 use kontiki_access::connection::{Connection, TargetArgs};
 use kontiki_api::{
@@ -21,7 +20,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 pub(super) use crate::cluster::{Cluster, has_code};
-use crate::volume_objects::{Claim, Volume, annotation, is_local};
+use crate::volume_objects::{Claim, Volume, is_local};
 
 /// How often a command looks at what it waits for.
 pub(super) const POLL: Duration = Duration::from_millis(200);
@@ -32,21 +31,11 @@ pub(super) const VOLUMES: &str = "/api/v1/persistentvolumes";
 pub(crate) struct Node {
     pub(crate) name: String,
     pub(crate) is_ready: bool,
-    /// New pods can be placed on it without a toleration.
-    pub(crate) is_open: bool,
     pub(crate) report: NodeStorageStatus,
 }
 
-pub(super) fn claims_path(namespace: &str) -> String {
-    format!("/api/v1/namespaces/{namespace}/persistentvolumeclaims")
-}
-
 pub(super) fn claim_path(name: &Repository) -> String {
-    format!("{}/{}", claims_path(&name.namespace), name.claim)
-}
-
-pub(super) fn volume_path(volume: Volume<'_>) -> String {
-    format!("{VOLUMES}/{}", volume.metadata().name())
+    format!("/api/v1/namespaces/{}/persistentvolumeclaims/{}", name.namespace, name.claim)
 }
 
 impl Cluster {
@@ -102,13 +91,11 @@ impl Cluster {
         let describe = |node: &Value| {
             let node = v1::Node::of(node);
             let name = node.metadata().name();
-            let in_object = || storages.iter().find(|it| it.metadata.name.as_deref() == Some(name))?.status.clone();
+            let storage = storages.iter().find(|it| it.metadata.name.as_deref() == Some(name));
             Node {
                 name: name.to_owned(),
                 is_ready: node.status().conditions().iter().any(|it| it.type_() == "Ready" && it.status() == "True"),
-                is_open: !node.spec().unschedulable()
-                    && node.spec().taints().iter().all(|taint| taint.effect() == "PreferNoSchedule"),
-                report: status_in(annotation(node, REPORT)).or_else(in_object).unwrap_or_default(),
+                report: storage.and_then(|it| it.status.clone()).unwrap_or_default(),
             }
         };
         Ok(self.list("/api/v1/nodes").await?.iter().map(describe).collect())

@@ -17,9 +17,9 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::backups::state_of;
+use super::catalog;
 use super::cluster::{Cluster, POLL, has_code};
 use super::inventory::is_lost;
-use super::{catalog, compat};
 use crate::volume_objects::{Volume, capacity_of, node_of, origin_of};
 
 /// A refusal lists so many backups.
@@ -68,18 +68,6 @@ fn replacements(namespace: &str, choices: Vec<Choice>, to: Option<&str>) -> Vec<
     by_source.into_iter().map(replacement).collect()
 }
 
-/// Whether this user can create VolumeRestores in this cluster. If not, the command does the work itself.
-async fn has_controller(cluster: &Cluster, wishes: Wishes<'_>) -> Result<bool> {
-    let probe = json!(request("default", Mode::Replace, vec![build!(RestoredClaim { name: "any".to_owned() })], None));
-    match cluster.create(&format!("{}?dryRun=All", collection()), &probe).await {
-        Err(error) if has_code(&error, 403) || has_code(&error, 404) => match wishes.size {
-            Some(_) => Err(error.context("--size needs an administrator, and a committed upgrade of the masters")),
-            None => Ok(false),
-        },
-        created => created.map(|_| true),
-    }
-}
-
 pub(super) async fn restore(
     cluster: &Cluster,
     names: &[Repository],
@@ -91,12 +79,6 @@ pub(super) async fn restore(
         names.len() == 1 || !is_for_one,
         "--backup and --size are for one claim: restore each by itself, with the same --to"
     );
-    if !has_controller(cluster, wishes).await? {
-        for name in names {
-            compat::restore(cluster, name, wishes.backup, wishes.to, say).await?;
-        }
-        return Ok(());
-    }
     let mut claims = Vec::new();
     for name in names {
         claims.push(choose(cluster, name, wishes, true).await?);
@@ -106,9 +88,6 @@ pub(super) async fn restore(
 }
 
 pub(super) async fn restore_lost(cluster: &Cluster, wishes: Wishes<'_>, say: &mut dyn FnMut(&str)) -> Result<()> {
-    if !has_controller(cluster, wishes).await? {
-        return compat::restore_lost(cluster, wishes.to, say).await;
-    }
     let (nodes, volumes) = (cluster.nodes().await?, cluster.local_volumes().await?);
     let lost = volumes.iter().map(Volume::of).filter(|it| it.status().phase() == "Bound" && is_lost(*it, &nodes));
     let mut lost = BTreeSet::from_iter(lost.map(|it| it.spec().claim_ref()).map(|it| [it.namespace(), it.name()]));
@@ -143,9 +122,6 @@ pub(super) async fn relocate(
     wishes: Wishes<'_>,
     say: &mut dyn FnMut(&str),
 ) -> Result<()> {
-    if !has_controller(cluster, wishes).await? {
-        return compat::relocate(cluster, name, wishes.to, say).await;
-    }
     let (volume, volumes) = (cluster.local_claim(name).await?.1, cluster.local_volumes().await?);
     size_to_keep(Volume::of(&volume), wishes)?;
     let own = node_of(Volume::of(&volume));

@@ -11,12 +11,11 @@ use kontiki_api::condition::{self, READY, Status};
 use serde::Deserialize as _;
 
 use super::{
-    Cause, Finding, World,
+    Cause, Finding, World, acme_status,
     fields::annotation,
     object::{Generic, Object},
 };
 use crate::any_kind::{Subject, Type};
-use crate::compat::acme_status;
 
 pub(super) static CERTIFICATES: Type = Type::new(kontiki_api::API_VERSION, "AcmeCertificate", "acmecertificates", true);
 

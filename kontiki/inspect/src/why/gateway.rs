@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ::ingress::translate::gateway::Route;
+use ::ingress::translation::gateway::Route;
 use apimachinery::view::{View as _, meta::v1::Condition};
 use k8s_openapi::api::{apps::v1::Deployment, core::v1::Service};
 use serde_json::json;

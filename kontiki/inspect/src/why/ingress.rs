@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ::ingress::translate::ingress::{RECORD, RECORD_KEY};
 use ::ingress::translation::{
     Cluster, Reference, does_not_exist,
     ingress::{Claims, Ingress as Routes, translate},
@@ -21,7 +20,7 @@ use super::{
     Cause, Finding, Found, World, cluster,
     fields::{OrEmpty as _, annotation, name},
     follow,
-    object::{CONFIG_MAPS, Kind, Object, SECRETS, SERVICES, subject},
+    object::{Kind, Object, SECRETS, SERVICES, subject},
 };
 use crate::any_kind::{Subject, Type};
 
@@ -165,9 +164,6 @@ fn hosts(ingress: &Ingress) -> impl Iterator<Item = &str> {
 
 /// The recorded claims that concern these Ingresses, as far as the user may read them.
 fn claims(world: &World, ingresses: &[Routes]) -> Claims {
-    if let Found::Object(Object::Other(record)) = world.get(&Subject::new(&CONFIG_MAPS, "kube-system", RECORD)) {
-        return Claims::parse(record.data[RECORD_KEY].as_str().unwrap_or_default());
-    }
     let all = world.optional_objects(&HOST_CLAIMS, "").unwrap_or_default();
     let subjects = ingresses.iter().flat_map(Routes::subjects).flat_map(|subject| [subject.wildcard(), Some(subject)]);
     let objects = subjects.flatten().filter_map(|subject| {

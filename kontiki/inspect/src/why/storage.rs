@@ -16,12 +16,11 @@ use super::{
     Cause, Finding, Found, World, cluster,
     fields::{Conditions as _, OrEmpty as _, annotation, is_deleted, name, namespace},
     follow,
-    object::{CLAIMS, NODES, Object, PODS, STORAGE_CLASSES, VOLUMES, subject},
+    object::{CLAIMS, Object, PODS, STORAGE_CLASSES, VOLUMES, subject},
     own_kinds::{self, BACKUP_FIX, BACKUP_POLICIES},
     pod,
 };
 use crate::any_kind::Subject;
-use crate::compat::messages;
 
 /// The most telling events of a claim are not warnings.
 const EVENTS: &str = "involvedObject.kind=PersistentVolumeClaim";
@@ -197,32 +196,23 @@ fn has_ready_node(world: &World, claim: &Claim) -> bool {
     all.iter().any(|node| own.contains(&name(&node.metadata)) && node.condition("Ready").is_true())
 }
 
-/// Masters of 0.2.0 report a loss only in an Event, which counts if the Node and the volume confirm it.
-fn loss_by_event<'a>(world: &'a World, claim: &Claim) -> Option<&'a str> {
-    let message = recent_warning(world, claim, &[NODE_GONE, "VolumeNodeUnreachable"])?.message.or_empty();
-    let node = messages::lost_node(message)?;
-    let is_down = match world.get(&Subject::new(&NODES, "", node)) {
-        Found::Missing => true,
-        found => !found.typed::<Node>()?.condition("Ready").is_true(),
-    };
-    let own = nodes_of(world, claim);
-    let is_there = volume_of(world, claim).is_some() && (own.is_empty() || own.contains(&node));
-    (is_down && is_there).then_some(message)
+/// The node that the message of the condition [`NODE_LOST`] is about.
+fn node_named_in(message: &str) -> Option<&str> {
+    message.strip_prefix("node ")?.split(' ').next()
 }
 
 /// The fix gives up data, so it rests on the claim's condition, which goes when the loss has ended.
 fn lost_node(world: &World, claim: &Claim) -> Option<Finding> {
     let condition = claim.condition(NODE_LOST);
+    let message = condition.message;
     let own = nodes_of(world, claim);
-    let has_left = |node: &str| !own.is_empty() && !own.contains(&node);
-    let is_reinstalled = condition.reason == NODE_GONE && !messages::is_deleted_node(condition.message);
-    let message = match condition.is_true() {
-        true if messages::lost_node(condition.message).is_some_and(has_left) => return None,
-        // The node has just returned. One that has been reinstalled is ready too, but lacks the data.
-        true if has_ready_node(world, claim) && !is_reinstalled => return None,
-        true => condition.message,
-        false => loss_by_event(world, claim)?,
-    };
+    let has_left = node_named_in(message).is_some_and(|node| !own.is_empty() && !own.contains(&node));
+    // A node that has been reinstalled is ready too, but lacks the data. A deleted one has the same reason.
+    let is_reinstalled = condition.reason == NODE_GONE && !message.contains(" no longer exists");
+    let has_returned = || has_ready_node(world, claim) && !is_reinstalled;
+    if !condition.is_true() || has_left || has_returned() {
+        return None;
+    }
     if users(world, claim).into_iter().any(pod::is_ready) {
         return None;
     }
@@ -244,8 +234,8 @@ fn restore(world: &World, claim: &Claim) -> String {
     format!("if the claim has a backup, you can go back to that with `kontiki volume restore {arguments}`")
 }
 
-/// The claim's policy reports a failure for exactly as long as it lasts. Before an upgrade is committed, there is none: the volume's
-/// record tells then, or the Events for a user who may not list volumes.
+/// The claim's policy reports a failure for exactly as long as it lasts. Without a policy, the volume's
+/// record tells, or the Events for a user who may not list volumes.
 pub(super) fn failing_backup(world: &World, claim: &Claim) -> Option<Finding> {
     let it = subject(claim);
     let policies = world.optional_objects(&BACKUP_POLICIES, &it.namespace).unwrap_or_default();

@@ -10,8 +10,7 @@ use apiserver::ApiServer;
 use kontiki_api::{acme_certificate::AcmeCertificate, condition};
 use prometheus_client::{collector::Collector, encoding::DescriptorEncoder};
 
-use super::{Gauge, Summaries, encode_gauge};
-use crate::compat::acme_status::Failures;
+use super::{Gauge, Summaries, acme_status::Failures, encode_gauge};
 
 const FAILING: Gauge = ("kontiki_acme_certificate_failing", "1 while a certificate is not issued or renewed");
 const EXPIRATION: Gauge =
@@ -76,7 +75,7 @@ pub(super) async fn run(api: &ApiServer) -> Result<()> {
     tokio::try_join!(
         gauges.certificates.follow(api, kontiki_api::GROUP, "acmecertificates"),
         gauges.ingresses.follow(api, "networking.k8s.io", "ingresses"),
-        gauges.gateways.follow(api, ingress::translate::gateway::GROUP, "gateways"),
+        gauges.gateways.follow(api, ingress::translation::gateway::GROUP, "gateways"),
     )?;
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! The gauges for the backups of claims.
 //!
-//! They follow a claim's VolumeBackupPolicy. Before an upgrade is committed there is none, and they follow the record on its volume.
+//! They follow a claim's VolumeBackupPolicy. Without one, they follow the record on its volume.
 
 use std::{collections::BTreeMap, fmt};
 

@@ -21,8 +21,10 @@ use parking_lot::Mutex;
 use rcgen::KeyPair;
 use serde_json::{Value, json};
 use store::Store;
+use store::restore::{self, SeedMember};
 use tempfile::TempDir;
 use testing::eventually;
+use testing::fixtures::Release;
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -90,10 +92,38 @@ impl Fixture {
 
     /// Starts a master with these flags. `adjust` changes what no flag can. By default, no node is ever given up.
     pub(crate) async fn start_with(flags: &[&str], adjust: impl FnOnce(&mut Components), nodes: &[&str]) -> Self {
+        Self::start_in(tempfile::tempdir().unwrap(), identity(), [42; 32], flags, adjust, nodes).await
+    }
+
+    /// Starts a master on the snapshot that a release has saved.
+    pub(crate) async fn restore(release: Release) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        release.unpack_master(dir.path());
+        let mut master = identity();
+        master.settings = Master::load(&dir.path().join("master")).unwrap().unwrap().settings;
+        let master_key = std::fs::read(dir.path().join("master/master.key")).unwrap().try_into().unwrap();
+
+        // These are the IDs, the name and the address with which `start_store` starts its member.
+        let url = "https://127.0.0.1:0".to_owned();
+        let member =
+            SeedMember { cluster_id: 1, member_id: 1, name: "envtest".into(), peer_url: url.clone(), client_url: url };
+        let (view, _) = restore::inspect(&dir.path().join("backup")).unwrap();
+        restore::plant(&dir.path().join("store"), &view, &member, 0).unwrap();
+
+        Self::start_in(dir, master, master_key, &[], |_| (), &[]).await
+    }
+
+    async fn start_in(
+        dir: TempDir,
+        master: Master,
+        master_key: [u8; 32],
+        flags: &[&str],
+        adjust: impl FnOnce(&mut Components),
+        nodes: &[&str],
+    ) -> Self {
         let filter = tracing_subscriber::EnvFilter::from_default_env();
         tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().try_init().ok();
 
-        let dir = tempfile::tempdir().unwrap();
         let authorities = Authorities::generate(1).unwrap();
         let store = start_store(dir.path().join("store"), &authorities).await.unwrap();
         let keys = Arc::new(Keys::new(
@@ -102,11 +132,10 @@ impl Fixture {
         ));
         let ca = keys.cluster_bundle();
 
-        let master = identity();
         let args = parse(flags);
         let env = Env::real();
         let assembly = Assembly { store: &store, master: &master, args: &args, env, resolvers: Vec::new() };
-        let server = assembly.api_server(&keys, [42; 32], Arc::new(NoNodes)).unwrap();
+        let server = assembly.api_server(&keys, master_key, Arc::new(NoNodes)).unwrap();
         let mut components = assembly.components(&server).unwrap();
         adjust(&mut components);
         let source = components.controllers.source.clone();

@@ -1,11 +1,8 @@
 //! Ingress and Gateway API on a real API server: proxies come and go, and get their tables with their own rights.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use controllers::runtime::FeatureLevel;
-use ingress::feed::{self, Snapshot, parts};
+use ingress::table_watch::{self, Snapshot};
 use serde_json::{Value, json};
 use testing::eventually;
 use tokio::sync::watch;
@@ -14,15 +11,11 @@ use crate::fixture::{Fixture, NODE_GRACE_LONG};
 
 const SOON: Duration = Duration::from_secs(60);
 const GATEWAY_API: &str = "/apis/gateway.networking.k8s.io/v1";
+const CLAIMS: &str = "/apis/kontiki.io/v1/hostclaims";
+const MESSAGE: &str = "/status/conditions/0/message";
 const GRANTS: &str = "/apis/gateway.networking.k8s.io/v1beta1/namespaces/team/referencegrants";
 
-/// Starts a cluster whose controllers read the feature level from `level`, as if it were being upgraded.
-async fn start_at(level: Arc<AtomicU32>, nodes: &[&str]) -> Fixture {
-    let level = FeatureLevel::new(move || level.load(Ordering::Relaxed));
-    Fixture::start_with(&[], |components| components.options.feature_level = Some(level), nodes).await
-}
-
-async fn shows(cluster: &Fixture, path: &str, pointer: &str, expected: Value) {
+pub(crate) async fn shows(cluster: &Fixture, path: &str, pointer: &str, expected: Value) {
     eventually(SOON, async || {
         let object = cluster.get(path).await;
         if object.pointer(pointer) == Some(&expected) { Ok(()) } else { Err(format!("{pointer} in {object}")) }
@@ -33,14 +26,14 @@ async fn shows(cluster: &Fixture, path: &str, pointer: &str, expected: Value) {
 /// What a proxy's pod receives.
 fn follow(client: kube::Client, namespace: &'static str, name: &'static str) -> watch::Receiver<Option<Snapshot>> {
     let (sender, receiver) = watch::channel(None);
-    tokio::spawn(feed::follow_with(client, namespace, name, sender));
+    tokio::spawn(table_watch::follow_with(client, namespace, name, sender));
     receiver
 }
 
 async fn receives(snapshots: &watch::Receiver<Option<Snapshot>>, expected: &str) {
     eventually(SOON, async || {
         let text =
-            snapshots.borrow().as_ref().map(|snapshot| json!([*snapshot.table, *snapshot.certificates]).to_string());
+            snapshots.borrow().as_ref().map(|snapshot| json!([snapshot.table(), snapshot.credentials()]).to_string());
         if text.as_ref().is_some_and(|text| text.contains(expected)) { Ok(()) } else { Err(format!("{text:?}")) }
     })
     .await;
@@ -229,19 +222,19 @@ async fn listener_sets_and_policies_are_followed_and_lose_their_status_with_the_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_host_stays_with_its_first_namespace_when_an_older_ingress_is_given_it() {
-    const RECORD: &str = "/api/v1/namespaces/kube-system/configmaps/kontiki-ingress-hosts";
     let ingresses = |namespace: &str| format!("/apis/networking.k8s.io/v1/namespaces/{namespace}/ingresses");
     let ingress = |host: &str| {
         let backend = json!({"service": {"name": "web", "port": {"number": 80}}});
         let rule = json!({"host": host, "http": {"paths": [{"path": "/", "pathType": "Prefix", "backend": backend}]}});
         json!({"metadata": {"name": "web"}, "spec": {"rules": [rule]}})
     };
-    let cluster = start_at(Arc::new(AtomicU32::new(1)), &[]).await;
+    let cluster = Fixture::start(NODE_GRACE_LONG, &[]).await;
     cluster.exists("/apis/networking.k8s.io/v1/ingressclasses/kontiki").await;
     cluster.post("/api/v1/namespaces", &json!({"metadata": {"name": "shop"}})).await;
     cluster.post(&ingresses("default"), &ingress("old.test")).await;
     cluster.post(&ingresses("shop"), &ingress("shop.test")).await;
-    shows(&cluster, RECORD, "/data/hosts", json!("old.test default\nshop.test shop\n")).await;
+    shows(&cluster, &format!("{CLAIMS}/old.test"), MESSAGE, json!("Held by default")).await;
+    shows(&cluster, &format!("{CLAIMS}/shop.test"), MESSAGE, json!("Held by shop")).await;
 
     let older = format!("{}/web", ingresses("default"));
     let warning_for_the_edit = async || {
@@ -262,42 +255,30 @@ async fn a_host_stays_with_its_first_namespace_when_an_older_ingress_is_given_it
     let share = json!({"metadata": {"annotations": {"kontiki.io/share-hosts-with": "default"}}});
     cluster.patch(&format!("{}/web", ingresses("shop")), &share).await;
     assert_eq!(warning_for_the_edit().await, None);
-    // `old.test` is released by the controller's timer.
-    shows(&cluster, RECORD, "/data/hosts", json!("shop.test shop +default\n")).await;
+    shows(&cluster, &format!("{CLAIMS}/shop.test"), MESSAGE, json!("Held by shop; shared with default")).await;
+    // The controller's timer releases it.
+    cluster.gone(&format!("{CLAIMS}/old.test")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_commit_brings_host_claims_and_the_typed_table() {
-    const RECORD: &str = "/api/v1/namespaces/kube-system/configmaps/kontiki-ingress-hosts";
-    const CLAIMS: &str = "/apis/kontiki.io/v1/hostclaims";
+async fn an_edit_of_a_host_claim_gives_the_host_away() {
     let ingresses = |namespace: &str| format!("/apis/networking.k8s.io/v1/namespaces/{namespace}/ingresses");
     let backend = json!({"service": {"name": "web", "port": {"number": 80}}});
     let http = json!({"paths": [{"path": "/", "pathType": "Prefix", "backend": backend}]});
     let rules = json!([{"host": "a.test", "http": http}, {"host": "*.w.test"}]);
     let ingress = json!({"metadata": {"name": "web"}, "spec": {"rules": rules}});
-    let level = Arc::new(AtomicU32::new(1));
-    let cluster = start_at(level.clone(), &["n1"]).await;
-    cluster.patch("/api/v1/nodes/n1", &json!({"metadata": {"labels": {ingress::IMAGE_NODE_LABEL: "0.3.0"}}})).await;
+    let cluster = Fixture::start(NODE_GRACE_LONG, &[]).await;
     cluster.exists("/apis/networking.k8s.io/v1/ingressclasses/kontiki").await;
     cluster.post(&ingresses("kube-public"), &ingress).await;
-    cluster.exists(RECORD).await;
+    cluster.exists(&format!("{CLAIMS}/a.test")).await;
     cluster.post(&ingresses("default"), &ingress).await;
-    shows(&cluster, RECORD, "/data/hosts", json!("*.w.test kube-public ?default\na.test kube-public ?default\n")).await;
     let snapshots = follow(cluster.client_of("system:kube-controller-manager"), "kube-system", "kontiki-ingress");
     receives(&snapshots, "Ingress/kube-public/web").await;
 
-    level.store(kontiki_api::FEATURE_LEVEL, Ordering::Relaxed);
     for index in 0..2 {
         let message = format!("/items/{index}/status/conditions/0/message");
         shows(&cluster, CLAIMS, &message, json!("Held by kube-public; awaited by default")).await;
     }
-    eventually(SOON * 3, async || {
-        let secret = cluster.get("/api/v1/namespaces/kube-system/secrets/kontiki-ingress-routes-0").await;
-        let table: Value = parts::join(&[serde_json::from_value(secret["data"].clone()).unwrap()]).unwrap();
-        let record = cluster.get(RECORD).await;
-        if table[0] == 14 && record["data"].is_null() { Ok(()) } else { Err(format!("{table} {record}")) }
-    })
-    .await;
 
     let claimants = json!([{"namespace": "default", "role": "Holder"}]);
     cluster.patch(&format!("{CLAIMS}/a.test"), &json!({"spec": {"claimants": claimants}})).await;

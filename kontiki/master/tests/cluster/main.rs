@@ -23,6 +23,8 @@ mod helm;
 #[cfg(test)]
 mod ingress;
 #[cfg(test)]
+mod migration;
+#[cfg(test)]
 mod tokens;
 #[cfg(test)]
 mod volumes;

@@ -7,7 +7,6 @@ use std::time::Duration;
 use apimachinery::quantity::Quantity;
 use kontiki_api::local_storage::Form;
 use kontiki_api::node_storage::{Outcome, RestoreTask};
-use kontiki_api::repository::UNREADABLE;
 use kontiki_api::snapshot::Snapshot;
 use linux::files::remove_all;
 
@@ -92,7 +91,7 @@ impl Restore<'_> {
         let id = self.snapshot.summary().id;
         self.work.attempt.report.set_damage(format!("the backup {id} cannot be read"));
         unmet(format!(
-            "{UNREADABLE}: choose another than {id}, or have `kontiki volume backup --verify` repair it from the volume ({why})"
+            "the backup is damaged: choose another than {id}, or have `kontiki volume backup --verify` repair it from the volume ({why})"
         ))
     }
 

@@ -45,8 +45,8 @@ struct Mounted(PathBuf);
 
 impl Mounted {
     fn of(work: &Work, directory: &SharedDirectory) -> Result<Self, VolumeError> {
-        let SharedDirectory { share, handle, secret_ref, key, .. } = directory;
-        let key = secret_ref.as_ref().map(|secret| read_key(work, secret)).transpose()?.or_else(|| key.clone());
+        let SharedDirectory { share, handle, secret_ref, .. } = directory;
+        let key = secret_ref.as_ref().map(|secret| read_key(work, secret)).transpose()?;
         if !is_handle(handle) {
             return Err(unmet(format!("the volume handle {handle:?} is not valid")));
         }

@@ -1,7 +1,7 @@
 //! The ACME annotation, and challenges on protected routes.
 
 use super::*;
-use crate::acme_terms::ANNOTATION;
+use crate::acme::ANNOTATION;
 
 fn annotated(hosts: &[&str], annotations: Value, tls: Value) -> Value {
     let paths = json!([{"path": "/", "pathType": "Prefix", "backend": to("web")}]);

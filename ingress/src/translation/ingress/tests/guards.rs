@@ -211,17 +211,3 @@ async fn only_the_holder_of_a_host_can_pass_it_through() {
     let tunnels: Vec<&str> = rules.filter(|rule| !rule.guards.is_empty()).map(|rule| &*rule.source).collect();
     assert_eq!(tunnels, ["Ingress/shop/shop"]);
 }
-
-/// Release 0.1.1 responds with 500 for a rule whose `allow_sources` has an entry that is no range.
-#[test]
-fn an_older_proxy_finds_every_protected_rule_invalid() {
-    let objects = [
-        ingress("basic", &[BASIC[0], BASIC[1], ("force-ssl-redirect", "true")], &["a.test Prefix / web"]),
-        ingress("external", &[("auth-url", "http://auth"), ("app-root", "/ui")], &["b.test Prefix / web"]),
-        secret("users", "auth", &format!("ann:{HASH}")),
-    ];
-    let table = crate::route_table::format::Content::to_legacy(&translated(&objects).0.table);
-    let rules: Vec<_> = table.listeners.iter().flat_map(|it| &it.hosts).flat_map(|host| &host.rules).collect();
-    assert_eq!(rules.len(), 6);
-    assert!(rules.iter().all(|rule| rule.allow_sources.iter().any(|entry| entry.parse::<ipnet::IpNet>().is_err())));
-}

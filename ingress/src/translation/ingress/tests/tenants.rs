@@ -1,6 +1,7 @@
 //! Several namespaces on one proxy: who has a host, its certificate and its unmatched paths, and how much of the table.
 
 use super::*;
+use crate::migration::{ROLE_PREFIXES, TYPE_PREFIXES, claims_of_record, claims_of_table};
 
 pub(super) const SHARE: &str = "kontiki.io/share-hosts-with";
 
@@ -13,6 +14,23 @@ pub(super) fn of(namespace: &str, annotations: &[(&str, &str)], paths: &[&str]) 
 
 fn secured(object: Value, host: &str) -> Value {
     with(object, "tls", json!([{"hosts": [host], "secretName": "cert"}]))
+}
+
+/// The claims in the short notation of [`claims_of_record`].
+fn record_of(claims: &Claims) -> String {
+    let mut lines = BTreeMap::new();
+    for (subject, claimants) in &claims.0 {
+        let (_, prefix) = TYPE_PREFIXES.iter().find(|(type_, _)| *type_ == subject.type_).unwrap();
+        let name = format!("{prefix}{}", subject.host);
+        let mut words = vec![name.clone()];
+        for claimant in claimants {
+            let (_, prefix) = ROLE_PREFIXES.iter().find(|(role, _)| *role == claimant.role).unwrap();
+            let since = claimant.unused_since.map(|time| format!("@{}", time.0.as_second())).unwrap_or_default();
+            words.push(format!("{prefix}{}{since}", claimant.namespace));
+        }
+        lines.insert(name, words.join(" ") + "\n");
+    }
+    lines.into_values().collect()
 }
 
 /// Controllers that follow each other, and have only the record's text in common.
@@ -30,11 +48,11 @@ impl Leaders {
         let given = Given::new(&json!(objects).to_string());
         let ingresses: Vec<Ingress> = given.all("Ingress");
         let translation =
-            translate(&ingresses, &given, &Claims::parse(&self.record), Timestamp::from_second(self.now).unwrap());
+            translate(&ingresses, &given, &claims_of_record(&self.record), Timestamp::from_second(self.now).unwrap());
         assert_eq!(Claims::of_objects(&Vec::from_iter(translation.claims.objects())), translation.claims);
         let line = |warning: &Warning<'_>| format!("{} {}\n", warning.about.name, warning.reason);
         self.warnings = translation.warnings.iter().map(line).collect();
-        (self.record, self.configuration) = (translation.claims.to_string(), translation.configuration);
+        (self.record, self.configuration) = (record_of(&translation.claims), translation.configuration);
         &self.record
     }
 
@@ -180,7 +198,8 @@ async fn what_a_table_without_a_record_shares_goes_on() {
         {"host": {"Exact": "k.test"}, "certificate": "keys/cert"}, {"host": {"Label": "w.test"}, "certificate": "ops/cert"},
     ]);
     let table = json!({"listeners": [{"port": 443, "tls": true, "hosts": hosts, "certificates": names}]});
-    let record = Claims::of_table(&serde_json::from_value(table).unwrap()).to_string();
+    let parts = crate::route_table::parts::Document::new(&table).split().unwrap();
+    let record = record_of(&claims_of_table(&parts).unwrap());
     let mut leaders = Leaders { record, ..Leaders::default() };
     leaders.see(&objects);
     leaders.now = 100;

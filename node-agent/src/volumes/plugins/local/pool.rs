@@ -5,7 +5,7 @@
 //! | `pool` | the pool's random ID |
 //! | `HANDLE.ext4`, `HANDLE.block`, `HANDLE.dir` | a volume's data; it gets this name only when it is complete |
 //! | `HANDLE.ext4-xfs`, `HANDLE.block-xfs` | in their place, a [`wrapper`] with the image in it: format 17 |
-//! | `wraps` | says that the cluster cannot be rolled back to a release that does not know wrappers |
+//! | `wraps` | is left by releases up to 0.5.0, and means nothing |
 //! | `HANDLE.borrows` | says that a wrapper may have room to give back |
 //! | `HANDLE.reading` | says that a backup reads the volume in place. Mounting the volume removes it |
 //! | `HANDLE.new` | a volume that is being created. It is the only file that is ever formatted |
@@ -43,7 +43,6 @@ use super::{ROOT_MODE, ext4, tombstones};
 use crate::volumes::VolumeError;
 
 const ID: &str = "pool";
-const WRAPS: &str = "wraps";
 const TOMBSTONES: &str = "deleted";
 /// Images leave 15% of the disk free, or this much if that is less. Both are above the default eviction threshold.
 const KEPT_FREE_MAX: u64 = 6 << 30;
@@ -110,16 +109,6 @@ impl Pool {
 
     fn volume(&self, handle: &str, form: Form) -> Volume {
         Volume { pool: self.clone(), handle: handle.to_owned(), form }
-    }
-
-    /// Says whether the cluster's feature level allows wrappers.
-    pub(in crate::volumes) fn allow_wrappers(&self, is_allowed: bool) -> io::Result<()> {
-        let marker = self.directory.join(WRAPS);
-        match (is_allowed, marker.exists()) {
-            (true, false) => fs::write(marker, ""),
-            (false, true) => fs::remove_file(marker),
-            _ => Ok(()),
-        }
     }
 
     pub(in crate::volumes) fn has_reflinks(&self) -> bool {
@@ -404,8 +393,7 @@ impl Volume {
 
     /// Makes `new` a wrapper with an image of zeros, if the volume needs one and can have it.
     pub(in crate::volumes) fn create_wrapped(&self, new: &Path, size: u64) -> Option<Image> {
-        let is_allowed = self.pool.wraps && self.pool.directory.join(WRAPS).exists();
-        if !is_allowed || size < wrapper::IMAGE_LEAST || self.pool.has_reflinks() {
+        if !self.pool.wraps || size < wrapper::IMAGE_LEAST || self.pool.has_reflinks() {
             return None;
         }
         let created = match wrapper::unavailable() {

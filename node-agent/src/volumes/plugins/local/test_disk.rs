@@ -68,7 +68,6 @@ impl Disk {
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         let pool = Pool::of(dir.path());
         pool.open().unwrap();
-        pool.allow_wrappers(true).unwrap();
         Self { pool, dir }
     }
 

@@ -242,7 +242,7 @@ fn a_wrapped_block_volume_has_one_device_which_grows_and_is_detached_with_the_ot
 }
 
 #[test]
-fn an_image_gets_no_wrapper_if_it_is_small_or_its_class_or_cluster_or_room_forbids_it() {
+fn an_image_gets_no_wrapper_if_it_is_small_or_its_class_or_room_forbids_it() {
     let disk = Disk::new("mkfs.ext4 -m0", 2500);
     let node = node_on(&disk);
     let is_wrapped = |spec: VolumeSpec| {
@@ -258,9 +258,6 @@ fn an_image_gets_no_wrapper_if_it_is_small_or_its_class_or_cluster_or_room_forbi
     let attributes = refusing.source.csi.as_mut().unwrap().volume_attributes.as_mut().unwrap();
     attributes.insert(local_storage::WRAP.to_owned(), "false".to_owned());
     assert!(!is_wrapped(refusing));
-    disk.pool.allow_wrappers(false).unwrap();
-    assert!(!is_wrapped(large()));
-    disk.pool.allow_wrappers(true).unwrap();
     disk.fill(disk.free() - disk.pool.available(0).unwrap() + 1050 * MIB);
     assert!(!is_wrapped(large()));
     disk.empty();
@@ -332,8 +329,8 @@ fn a_volume_that_a_release_prefilled_still_asks_for_it() {
 
 #[test]
 fn only_the_journal_of_a_new_image_is_written_and_not_even_that_of_a_sparse_one() {
-    let disk = Disk::new("mkfs.ext4 -m0", 2000);
-    disk.pool.allow_wrappers(false).unwrap();
+    let mut disk = Disk::new("mkfs.ext4 -m0", 2000);
+    disk.pool = disk.pool.clone().wrapping(false);
     let journal = local_storage::journal_size(1024 * MIB);
 
     let mut volume = disk.create("a", Form::FileSystem, 1024 * MIB);
@@ -425,11 +422,12 @@ fn an_image_tells_each_mount_from_the_one_before() {
 fn a_restored_volume_takes_over_the_room_of_the_former_one_which_keeps_its_data() {
     for wraps in [false, true] {
         let disk = Disk::new("mkfs.ext4 -m0", 2000);
-        disk.pool.allow_wrappers(wraps).unwrap();
         let node = node_on(&disk);
         let of_claim = |handle: &str, claim: &str, size: &str| {
             let mut spec = node.spec(handle, "image", "Filesystem", size);
             spec.source.claim_ref = serde_json::from_value(json!({"namespace": "a", "name": claim})).unwrap();
+            let attributes = spec.source.csi.as_mut().unwrap().volume_attributes.as_mut().unwrap();
+            attributes.insert(local_storage::WRAP.to_owned(), wraps.to_string());
             spec
         };
         // The claim has been enlarged since its restore, beyond the disk.

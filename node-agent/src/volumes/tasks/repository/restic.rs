@@ -6,16 +6,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use apimachinery::back_off::BackOff;
-use http::{Method, StatusCode};
+use http::Method;
 use kontiki_api::activity::Activity;
-use kontiki_api::repository::{ACCESS, Repository, SESSION, Session};
+use kontiki_api::repository::{Repository, SESSION, Session};
 use kontiki_api::snapshot::Snapshot;
 
 use super::link::{Failure, Link};
 use super::locks::OwnLocks;
 use super::parts::Parts;
 use super::relay::{Relay, Seen};
-use crate::compat;
 use crate::volumes::VolumeError;
 use crate::volumes::plugins::program::Program;
 use crate::volumes::plugins::unmet;
@@ -102,13 +101,7 @@ fn version() -> Result<Version, VolumeError> {
 }
 
 async fn session(link: &Link, method: Method) -> Result<Session, Failure> {
-    let said = match link.fetch(method, SESSION, None).await {
-        // A master of 0.2.0 gives a part of the same fields.
-        Err(Failure { status: Some(StatusCode::BAD_REQUEST), message }) if compat::is_unknown_route(&message) => {
-            link.fetch(Method::GET, ACCESS, None).await?
-        }
-        said => said?,
-    };
+    let said = link.fetch(method, SESSION, None).await?;
     serde_json::from_slice(&said.unwrap_or_default()).map_err(|_| Failure {
         status: None,
         message: "the masters do not serve volume backups: upgrade them".to_owned(),

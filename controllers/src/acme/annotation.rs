@@ -1,7 +1,7 @@
 //! The annotation `kontiki.io/acme-status` of an Ingress or a Gateway, which has a line for everything that is not settled.
 
 use ::ingress::acme::STATUS;
-use ::ingress::translate::Metadata;
+use ::ingress::translation::Metadata;
 use serde_json::{Value, json};
 
 use crate::meta::at_revision;

@@ -1,13 +1,13 @@
-//! Reads the annotation `kontiki.io/acme-status`, which is all that a cluster has until its upgrade is committed.
+//! Reads the annotation `kontiki.io/acme-status`, which also has the failures that concern no AcmeCertificate.
 
 use apimachinery::stored::StoredObject;
 use ingress::acme::{ANNOTATION, FAILED, REFUSED, STATUS};
-use ingress::translate::Metadata;
+use ingress::translation::Metadata;
 use serde::Deserialize;
 
 /// The failures that the annotation of an Ingress or a Gateway lists, each with the Secret that it concerns, if any.
 #[derive(Clone, Debug)]
-pub(crate) struct Failures(Vec<Option<String>>);
+pub(super) struct Failures(Vec<Option<String>>);
 
 #[derive(Deserialize)]
 struct Object {
@@ -16,7 +16,7 @@ struct Object {
 
 impl Failures {
     /// Returns `None` for an object that asks for no certificate.
-    pub(crate) fn read(stored: &StoredObject) -> Option<Self> {
+    pub(super) fn read(stored: &StoredObject) -> Option<Self> {
         let annotations = serde_json::from_slice::<Object>(stored.json()).ok()?.metadata.annotations;
         annotations.get(ANNOTATION).filter(|value| *value != "false")?;
         let lines = annotations.get(STATUS).into_iter().flat_map(|status| status.lines());
@@ -27,7 +27,7 @@ impl Failures {
     }
 
     /// Whether there is a failure beside those of the Secrets that are reported elsewhere.
-    pub(crate) fn any_unless(&self, is_reported: impl Fn(&str) -> bool) -> bool {
+    pub(super) fn any_unless(&self, is_reported: impl Fn(&str) -> bool) -> bool {
         self.0.iter().any(|secret| !secret.as_deref().is_some_and(&is_reported))
     }
 }

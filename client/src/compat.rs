@@ -1,5 +1,0 @@
-//! What release 0.2.0 and earlier ones need: their Rust items, and the forms in which they keep and exchange data.
-
-pub mod local_storage;
-pub mod storage_tasks;
-pub mod volume_backup;

@@ -1,0 +1,134 @@
+//! The ACME state of a namespace: from JSON of format 8 in a ConfigMap to the statuses of AcmeCertificates.
+//!
+//! The file does not say which Secret an order was for, and the limits count the orders of a whole namespace, so all of them go to
+//! the first Secret that it names.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use client::Key;
+use k8s_openapi::api::core::v1::ConfigMap;
+use kontiki_api::acme_certificate::{self as typed, AcmeCertificate, AcmeCertificateStatus, Order};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::{Remaining, SYSTEM};
+use crate::acme::ledger::{new_certificate, time};
+use crate::framework::caches::resources::{ACME_CERTIFICATES, CONFIG_MAPS, NAMESPACES};
+use crate::framework::caches::{Cached, Caches, decode};
+use crate::framework::plan::{Action, Deletion, PlannedRequest};
+use crate::meta::at_revision;
+
+const FORMAT: u32 = 8;
+const PREFIX: &str = "kontiki-acme-";
+const FILE: &str = "ledger.json";
+/// The AcmeCertificate that takes the orders of a file which names no Secret.
+const EARLIER_ORDERS: &str = "earlier-orders";
+
+/// The keys are the names of Secrets.
+type Statuses = BTreeMap<String, AcmeCertificateStatus>;
+
+/// All its times are in seconds of Unix time.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct File {
+    format: u32,
+    directory: String,
+    /// When each order of the last three hours began.
+    orders: Vec<i64>,
+    /// When each order began that counts toward the weekly limit.
+    charges: Vec<i64>,
+    issued: BTreeMap<String, Issued>,
+    attempts: BTreeMap<String, Attempt>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Issued {
+    hosts: BTreeSet<String>,
+    id: String,
+    renew_at: i64,
+    ask_at: i64,
+    expires: i64,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Attempt {
+    digest: u32,
+    failures: u32,
+    retry_at: i64,
+    error: Option<String>,
+}
+
+impl File {
+    fn into_statuses(mut self) -> Statuses {
+        let mut all = Statuses::new();
+        for (secret, old) in self.issued {
+            let new = all.entry(secret).or_default().issued.insert(typed::Issued::default());
+            (new.hosts, new.id, new.expiration_time) = (old.hosts, old.id, time(old.expires));
+            (new.renewal_time, new.renewal_info_time) = (time(old.renew_at), time(old.ask_at));
+        }
+        for (secret, old) in self.attempts {
+            let new = all.entry(secret).or_default().attempt.insert(typed::Attempt::default());
+            (new.input_hash, new.failures) = (old.digest, old.failures);
+            (new.retry_time, new.error) = (time(old.retry_at), old.error);
+        }
+        let first = all.keys().next().map_or(EARLIER_ORDERS, String::as_str).to_owned();
+        let orders = &mut all.entry(first).or_default().orders;
+        for began in self.charges {
+            // A recent order is in both lists.
+            if let Some(index) = self.orders.iter().position(|other| *other == began) {
+                self.orders.remove(index);
+            }
+            orders.push(Order::new(time(began), true));
+        }
+        orders.extend(self.orders.into_iter().map(|began| Order::new(time(began), false)));
+        orders.sort();
+        all.values_mut().for_each(|status| status.directory.clone_from(&self.directory));
+        all
+    }
+}
+
+pub(super) fn remaining(caches: &Caches) -> Remaining {
+    let mut remaining = Remaining::default();
+    for entry in caches.of(&CONFIG_MAPS).with_name_prefix(SYSTEM, PREFIX) {
+        let key = Key::of(&entry.object);
+        let Some(file) = read(&entry) else {
+            tracing::warn!(config_map = %key, "this is no ledger of ACME orders that can be migrated, so it is ignored");
+            continue;
+        };
+
+        // Nothing can be created in a namespace that is being deleted.
+        let namespace = key.name.strip_prefix(PREFIX).unwrap_or_default();
+        if caches.get(&NAMESPACES, &Key::new("", namespace)).is_some_and(|it| !it.object.header().deleting) {
+            for (secret, status) in file.into_statuses() {
+                remaining.copies.extend(copy_status(caches, namespace, &secret, &status));
+            }
+        }
+        remaining.removals.push(Deletion::new(CONFIG_MAPS, &*entry.object, "it has become AcmeCertificates").into());
+    }
+    remaining
+}
+
+fn read(entry: &Cached) -> Option<File> {
+    let text = decode::<ConfigMap>(&CONFIG_MAPS, entry)?.data?.remove(FILE)?;
+    serde_json::from_str::<File>(&text).ok().filter(|file| file.format == FORMAT)
+}
+
+/// The next write that gives a Secret an AcmeCertificate with this status. A status that it has already is newer.
+fn copy_status(
+    caches: &Caches,
+    namespace: &str,
+    secret: &str,
+    status: &AcmeCertificateStatus,
+) -> Option<PlannedRequest> {
+    let key = Key::new(namespace, secret);
+    let Some(entry) = caches.get(&ACME_CERTIFICATES, &key) else {
+        let body = json!(new_certificate(namespace, secret));
+        return Some(Action::Create { resource: ACME_CERTIFICATES, body }.into());
+    };
+
+    let stored = decode::<AcmeCertificate>(&ACME_CERTIFICATES, &entry).filter(|stored| stored.status.is_none())?;
+    let patch = at_revision(json!({"status": status}), stored.metadata.resource_version.as_deref());
+    Some(Action::Patch { resource: ACME_CERTIFICATES, key, subresource: "status", patch }.into())
+}

@@ -1,4 +1,0 @@
-//! What release 0.3.0 and earlier ones need: their Rust items, and the forms in which they keep and exchange data.
-
-pub(crate) mod acme_status;
-pub(crate) mod messages;
