@@ -160,7 +160,7 @@ pub(crate) fn pod(object: &StoredObject) -> Option<Arc<PodInfo>> {
         finished: client::pod::is_terminal(&pod),
         deleting: header.deleting,
         gated: spec.scheduling_gates.as_ref().is_some_and(|gates| !gates.is_empty()),
-        ours: scheduler == DEFAULT_SCHEDULER,
+
         priority: spec.priority.unwrap_or_default(),
         owner: controller.map(|owner| owner.uid.clone()),
     };

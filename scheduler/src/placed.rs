@@ -32,8 +32,6 @@ pub struct PodFacts {
     pub deleting: bool,
     /// It asks not to be scheduled yet.
     pub gated: bool,
-    /// It asks for `default-scheduler`.
-    pub ours: bool,
     /// Higher ones are looked at first.
     pub priority: i32,
     /// The uid of its controller.

@@ -1,4 +1,4 @@
-//! The plugin traits. A plugin filters nodes, scores them, or both.
+//! What the plugins work with. A plugin filters nodes, scores them, or both.
 
 use std::fmt;
 
@@ -14,13 +14,6 @@ pub const SCORE_MAX: i64 = 100;
 /// Why a node is refused: the exact text users see in Events, which is that of a [`Rejection`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Reason(pub String);
-
-impl Reason {
-    /// A fixed text.
-    pub fn new(text: impl Into<String>) -> Self {
-        Self(text.into())
-    }
-}
 
 impl From<Rejection<'_>> for Reason {
     fn from(rejection: Rejection<'_>) -> Self {
@@ -102,28 +95,6 @@ pub enum Change {
     PodGone,
     /// A pod came to a place.
     PodPlaced,
-}
-
-/// Refuses nodes.
-pub trait Filter: Sync {
-    /// As users configure it.
-    fn name(&self) -> &'static str;
-    /// All reasons why the pod cannot run there; empty when it can.
-    fn filter(&self, cycle: &Cycle<'_>, target: Target<'_>) -> Vec<Reason>;
-    /// Whether a change may turn a refusal.
-    fn wakes_on(&self, change: Change) -> bool;
-}
-
-/// Ranks nodes.
-pub trait Score: Sync {
-    /// As users configure it.
-    fn name(&self) -> &'static str;
-    /// How much it counts among the others.
-    fn weight(&self) -> i64;
-    /// Higher is better; any range when `normalize` brings it to 0..=100.
-    fn score(&self, cycle: &Cycle<'_>, target: Target<'_>) -> i64;
-    /// Brings the scores of all nodes to 0..=100.
-    fn normalize(&self, _cycle: &Cycle<'_>, _scores: &mut [i64]) {}
 }
 
 /// The largest becomes 100, or 0 when fewer is better.

@@ -1,19 +1,17 @@
 //! The table of scheduler plugins, one file each. DefaultPreemption runs the others, so it is above them, in `preemption`.
 
-use crate::plugin::{Filter, Score};
-
-pub mod balanced_allocation;
+pub(crate) mod balanced_allocation;
 pub(crate) mod dynamic_resources;
 pub(crate) mod image_locality;
 pub(crate) mod inter_pod_affinity;
-pub mod node_affinity;
-pub mod node_name;
-pub mod node_ports;
-pub mod node_resources_fit;
-pub mod node_unschedulable;
+pub(crate) mod node_affinity;
+pub(crate) mod node_name;
+pub(crate) mod node_ports;
+pub(crate) mod node_resources_fit;
+pub(crate) mod node_unschedulable;
 pub(crate) mod node_volume_limits;
-pub mod pod_topology_spread;
-pub mod taint_toleration;
+pub(crate) mod pod_topology_spread;
+pub(crate) mod taint_toleration;
 pub(crate) mod volume_binding;
 pub(crate) mod volume_restrictions;
 pub(crate) mod volume_zone;
@@ -76,26 +74,6 @@ impl Plugin {
     }
 }
 
-/// The filters that need nothing but a [`Cycle`](crate::plugin::Cycle), with their default arguments.
-pub static FILTERS: &[&dyn Filter] = &[
-    &node_unschedulable::NodeUnschedulable,
-    &node_name::NodeName,
-    &taint_toleration::TaintToleration,
-    &node_affinity::NodeAffinity,
-    &node_ports::NodePorts,
-    &node_resources_fit::NodeResourcesFit,
-    &pod_topology_spread::PodTopologySpread,
-];
-
-/// The scores that need nothing but a [`Cycle`](crate::plugin::Cycle), with their default arguments.
-pub static SCORES: &[&dyn Score] = &[
-    &node_affinity::NodeAffinity,
-    &balanced_allocation::BalancedAllocation,
-    &node_resources_fit::NodeResourcesFit,
-    &pod_topology_spread::PodTopologySpread,
-    &taint_toleration::TaintToleration,
-];
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -105,8 +83,5 @@ mod tests {
         for (index, (plugin, name, ..)) in REGISTRY.iter().enumerate() {
             assert_eq!((*plugin as usize, format!("{plugin:?}")), (index, (*name).to_owned()));
         }
-        let entry = |name: &str| *REGISTRY.iter().find(|entry| entry.1 == name).unwrap();
-        assert!(FILTERS.iter().all(|filter| entry(filter.name()).0.extends("filter")));
-        assert!(SCORES.iter().all(|score| entry(score.name()).3 == score.weight()));
     }
 }

@@ -2,13 +2,12 @@
 
 use super::Attempt;
 use crate::facts::PodInfo;
-use crate::plugin::{Filter, Reason, Refusal, Target};
-use crate::plugins::node_affinity::{NodeAffinity, filter_added};
-use crate::plugins::node_name::NodeName;
-use crate::plugins::node_ports::NodePorts;
-use crate::plugins::node_unschedulable::NodeUnschedulable;
-use crate::plugins::taint_toleration::TaintToleration;
-use crate::plugins::{Plugin, inter_pod_affinity, node_volume_limits, volume_zone};
+use crate::plugin::{Refusal, Target};
+
+use crate::plugins::{
+    Plugin, inter_pod_affinity, node_affinity, node_name, node_ports, node_unschedulable, node_volume_limits,
+    taint_toleration, volume_zone,
+};
 use crate::snapshot::{NodeInfo, NodeRef};
 use crate::spread;
 
@@ -79,16 +78,15 @@ impl Attempt<'_> {
 
     fn run_filters(&self, node: NodeRef<'_>, info: &NodeInfo, delta: &Delta) -> Option<(Plugin, Refusal)> {
         let (cycle, target) = (&self.cycle, Target { facts: node.facts, info });
-        let refusal =
-            |reasons: Vec<Reason>, resolvable| (!reasons.is_empty()).then_some(Refusal { reasons, resolvable });
+
         for plugin in &self.profile.filters {
             let refusal = match plugin {
-                Plugin::NodeUnschedulable => refusal(NodeUnschedulable.filter(cycle, target), false),
-                Plugin::NodeName => refusal(NodeName.filter(cycle, target), false),
-                Plugin::TaintToleration => refusal(TaintToleration.filter(cycle, target), false),
-                Plugin::NodeAffinity => filter_added(self.profile.added_affinity.as_ref(), node.facts)
-                    .or_else(|| refusal(NodeAffinity.filter(cycle, target), false)),
-                Plugin::NodePorts => refusal(NodePorts.filter(cycle, target), true),
+                Plugin::NodeUnschedulable => node_unschedulable::filter(cycle.pod.spec, node.facts),
+                Plugin::NodeName => node_name::filter(cycle.pod.spec, node.facts),
+                Plugin::TaintToleration => taint_toleration::filter(cycle.pod.spec, node.facts),
+                Plugin::NodeAffinity => node_affinity::filter_added(self.profile.added_affinity.as_ref(), node.facts)
+                    .or_else(|| node_affinity::filter(cycle.pod.spec, node.facts)),
+                Plugin::NodePorts => node_ports::filter(&self.pod.placed.facts.host_ports, info),
                 Plugin::NodeResourcesFit => self.profile.fit.filter(&self.pod.placed.facts, target, |resource| {
                     self.devices.as_ref().is_some_and(|devices| devices.provides(resource, node.facts))
                 }),

@@ -1,9 +1,10 @@
 //! Runs a profile's scoring plugins on the feasible nodes.
 
 use super::Attempt;
-use crate::plugin::{Score, Target, normalize};
-use crate::plugins::taint_toleration::TaintToleration;
-use crate::plugins::{Plugin, balanced_allocation, image_locality, inter_pod_affinity, node_affinity};
+use crate::plugin::{Target, normalize};
+use crate::plugins::{
+    Plugin, balanced_allocation, image_locality, inter_pod_affinity, node_affinity, taint_toleration,
+};
 use crate::snapshot::NodeRef;
 
 impl Attempt<'_> {
@@ -28,8 +29,9 @@ impl Attempt<'_> {
         let targets = nodes.iter().copied().map(Target::of);
         match plugin {
             Plugin::TaintToleration => {
-                let mut scores: Vec<i64> = targets.map(|target| TaintToleration.score(cycle, target)).collect();
-                TaintToleration.normalize(cycle, &mut scores);
+                let mut scores: Vec<i64> =
+                    targets.map(|target| taint_toleration::untolerated(spec, target.facts)).collect();
+                normalize(&mut scores, true);
                 Some(scores)
             }
             Plugin::NodeAffinity => {

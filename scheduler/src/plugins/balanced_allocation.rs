@@ -1,28 +1,11 @@
 //! NodeResourcesBalancedAllocation: prefers nodes whose balance of resource usage the pod improves most.
 
-use crate::plugin::{Cycle, SCORE_MAX, Score, Target};
+use crate::plugin::{SCORE_MAX, Target};
 use crate::resources::Resource;
 use crate::snapshot::PodFacts;
 
 /// Shares are in millionths: integers give the same order of nodes on every machine.
 const WHOLE: i64 = 1_000_000;
-
-/// See the module's documentation.
-pub struct BalancedAllocation;
-
-impl Score for BalancedAllocation {
-    fn name(&self) -> &'static str {
-        "NodeResourcesBalancedAllocation"
-    }
-
-    fn weight(&self) -> i64 {
-        1
-    }
-
-    fn score(&self, cycle: &Cycle<'_>, target: Target<'_>) -> i64 {
-        score(&[Resource::Cpu, Resource::Memory], &cycle.pod.placed.facts, target)
-    }
-}
 
 /// A pod that asks for none of the resources changes no balance, and is not scored.
 pub(crate) fn applies(resources: &[Resource], pod: &PodFacts) -> bool {

@@ -5,46 +5,13 @@ use std::collections::BTreeSet;
 use client::matching::{selects_node, term_matches};
 use k8s_openapi::api::core::v1::{self as core, NodeSelectorTerm, PodSpec};
 
-use crate::plugin::{Change, Cycle, Filter, Reason, Refusal, Score, Target, normalize};
+use crate::plugin::Refusal;
 use crate::rejection::Rejection;
 use crate::snapshot::NodeFacts;
 
-/// See the module's documentation.
-pub struct NodeAffinity;
-
-impl Filter for NodeAffinity {
-    fn name(&self) -> &'static str {
-        "NodeAffinity"
-    }
-
-    fn filter(&self, cycle: &Cycle<'_>, target: Target<'_>) -> Vec<Reason> {
-        if selects_node(cycle.pod.spec, &target.facts.name, &target.facts.labels) {
-            return Vec::new();
-        }
-        vec![Rejection::NodeAffinity.into()]
-    }
-
-    fn wakes_on(&self, change: Change) -> bool {
-        matches!(change, Change::NodeAdded | Change::NodeLabels)
-    }
-}
-
-impl Score for NodeAffinity {
-    fn name(&self) -> &'static str {
-        "NodeAffinity"
-    }
-
-    fn weight(&self) -> i64 {
-        2
-    }
-
-    fn score(&self, cycle: &Cycle<'_>, target: Target<'_>) -> i64 {
-        preference(of(cycle.pod.spec), target.facts)
-    }
-
-    fn normalize(&self, _cycle: &Cycle<'_>, scores: &mut [i64]) {
-        normalize(scores, false);
-    }
+/// Refuses a node that the pod's `nodeSelector` or required node affinity does not select.
+pub(crate) fn filter(spec: &PodSpec, node: &NodeFacts) -> Option<Refusal> {
+    (!selects_node(spec, &node.name, &node.labels)).then(|| Refusal::lasting(Rejection::NodeAffinity))
 }
 
 pub(crate) fn of(spec: &PodSpec) -> Option<&core::NodeAffinity> {

@@ -1,26 +1,13 @@
 //! NodeName: a pod that names a node can run only there.
 
-use crate::plugin::{Change, Cycle, Filter, Reason, Target};
+use k8s_openapi::api::core::v1::PodSpec;
+
+use crate::plugin::Refusal;
 use crate::rejection::Rejection;
+use crate::snapshot::NodeFacts;
 
-/// See the module's documentation.
-pub struct NodeName;
-
-impl Filter for NodeName {
-    fn name(&self) -> &'static str {
-        "NodeName"
-    }
-
-    fn filter(&self, cycle: &Cycle<'_>, target: Target<'_>) -> Vec<Reason> {
-        match cycle.pod.spec.node_name.as_deref() {
-            Some(name) if !name.is_empty() && *name != *target.facts.name => {
-                vec![Rejection::NodeName.into()]
-            }
-            _ => Vec::new(),
-        }
-    }
-
-    fn wakes_on(&self, change: Change) -> bool {
-        change == Change::NodeAdded
-    }
+/// Refuses every node but the one that the pod names.
+pub(crate) fn filter(spec: &PodSpec, node: &NodeFacts) -> Option<Refusal> {
+    let wanted = spec.node_name.as_deref().filter(|name| !name.is_empty())?;
+    (*wanted != *node.name).then(|| Refusal::lasting(Rejection::NodeName))
 }

@@ -2,34 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use crate::plugin::{Change, Cycle, Filter, Reason, Target};
+use crate::plugin::Refusal;
 use crate::rejection::Rejection;
-use crate::snapshot::HostPort;
+use crate::snapshot::{HostPort, NodeInfo};
 
-/// See the module's documentation.
-pub struct NodePorts;
-
-impl Filter for NodePorts {
-    fn name(&self) -> &'static str {
-        "NodePorts"
+/// Refuses a node on which another pod holds one of the wanted ports.
+pub(crate) fn filter(wanted: &[HostPort], node: &NodeInfo) -> Option<Refusal> {
+    if wanted.is_empty() {
+        return None;
     }
 
-    fn filter(&self, cycle: &Cycle<'_>, target: Target<'_>) -> Vec<Reason> {
-        let wanted = &cycle.pod.placed.facts.host_ports;
-        if wanted.is_empty() {
-            return Vec::new();
-        }
-        let wanted = wanted.iter().map(|it| (it.port, &*it.protocol, &*it.address)).collect();
-        let mut taken = target.info.pods.values().flat_map(|pod| &pod.facts.host_ports);
-        if taken.any(|taken| clash(&wanted, taken)) {
-            return vec![Rejection::HostPort.into()];
-        }
-        Vec::new()
-    }
-
-    fn wakes_on(&self, change: Change) -> bool {
-        matches!(change, Change::NodeAdded | Change::PodGone)
-    }
+    let wanted = wanted.iter().map(|it| (it.port, &*it.protocol, &*it.address)).collect();
+    let mut taken = node.pods.values().flat_map(|pod| &pod.facts.host_ports);
+    taken.any(|taken| clash(&wanted, taken)).then(|| Refusal::resolvable(Rejection::HostPort))
 }
 
 /// One on all addresses clashes with one on any.

@@ -1,13 +1,10 @@
 //! NodeResourcesFit: rejects nodes without room for the pod's requests, and scores the rest by the profile's strategy.
 
 use super::balanced_allocation::share;
-use crate::plugin::{Change, Cycle, Filter, Reason, Refusal, SCORE_MAX, Score, Target};
+use crate::plugin::{Refusal, SCORE_MAX, Target};
 use crate::rejection::Rejection;
 use crate::resources::Resource;
 use crate::snapshot::PodFacts;
-
-/// See the module's documentation.
-pub struct NodeResourcesFit;
 
 /// The plugin's arguments.
 #[derive(Clone, Debug, PartialEq)]
@@ -99,35 +96,5 @@ fn interpolate(shape: &[(i64, i64)], utilization: i64) -> i64 {
         (Some((x0, y0)), Some((x1, y1))) => y0 + (y1 - y0) * (utilization - x0) / (x1 - x0),
         (Some((_, score)), None) | (None, Some((_, score))) => *score,
         (None, None) => 0,
-    }
-}
-
-impl Filter for NodeResourcesFit {
-    fn name(&self) -> &'static str {
-        "NodeResourcesFit"
-    }
-
-    fn filter(&self, cycle: &Cycle<'_>, target: Target<'_>) -> Vec<Reason> {
-        let refusal = Fit::default().filter(&cycle.pod.placed.facts, target, |_| false);
-        refusal.map(|refusal| refusal.reasons).unwrap_or_default()
-    }
-
-    fn wakes_on(&self, change: Change) -> bool {
-        matches!(change, Change::NodeAdded | Change::NodeAllocatable | Change::PodGone)
-    }
-}
-
-impl Score for NodeResourcesFit {
-    fn name(&self) -> &'static str {
-        "NodeResourcesFit"
-    }
-
-    fn weight(&self) -> i64 {
-        1
-    }
-
-    /// `LeastAllocated`: the mean of what is left of CPU and memory.
-    fn score(&self, cycle: &Cycle<'_>, target: Target<'_>) -> i64 {
-        Fit::default().score(&cycle.pod.placed.facts, target)
     }
 }

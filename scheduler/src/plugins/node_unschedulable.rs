@@ -1,32 +1,18 @@
 //! NodeUnschedulable: rejects cordoned nodes, unless the pod tolerates that taint.
 
 use client::matching::is_tolerated;
-use k8s_openapi::api::core::v1::Taint;
+use k8s_openapi::api::core::v1::{PodSpec, Taint};
 
-use crate::plugin::{Change, Cycle, Filter, Reason, Target};
+use crate::plugin::Refusal;
 use crate::rejection::Rejection;
+use crate::snapshot::NodeFacts;
 
-/// See the module's documentation.
-pub struct NodeUnschedulable;
-
-impl Filter for NodeUnschedulable {
-    fn name(&self) -> &'static str {
-        "NodeUnschedulable"
-    }
-
-    fn filter(&self, cycle: &Cycle<'_>, target: Target<'_>) -> Vec<Reason> {
-        let taint = || Taint {
-            key: "node.kubernetes.io/unschedulable".to_owned(),
-            effect: "NoSchedule".to_owned(),
-            ..Taint::default()
-        };
-        if !target.facts.unschedulable || is_tolerated(cycle.pod.spec, &taint()) {
-            return Vec::new();
-        }
-        vec![Rejection::Cordoned.into()]
-    }
-
-    fn wakes_on(&self, change: Change) -> bool {
-        matches!(change, Change::NodeAdded | Change::NodeTaints)
-    }
+/// Refuses a cordoned node, unless the pod tolerates that.
+pub(crate) fn filter(spec: &PodSpec, node: &NodeFacts) -> Option<Refusal> {
+    let taint = || Taint {
+        key: "node.kubernetes.io/unschedulable".to_owned(),
+        effect: "NoSchedule".to_owned(),
+        ..Taint::default()
+    };
+    (node.unschedulable && !is_tolerated(spec, &taint())).then(|| Refusal::lasting(Rejection::Cordoned))
 }

@@ -3,11 +3,10 @@
 //! `DoNotSchedule` refuses nodes that would make the difference too large; `ScheduleAnyway` ranks them. A pod without
 //! constraints gets the profile's defaults, among the pods of its Services and its controller.
 
-use crate::plugin::{Change, Cycle, Filter, Reason, Refusal, SCORE_MAX, Score, Target};
+use crate::plugin::{Refusal, SCORE_MAX};
 use crate::rejection::Rejection;
 use crate::snapshot::{Counts, NodeRef, Symbol};
-pub use crate::spread::Spread;
-use crate::spread::{Counted, Delta, Hard};
+use crate::spread::{Counted, Delta, Hard, Spread};
 
 pub(crate) const HOST: &str = "kubernetes.io/hostname";
 pub(crate) const ZONE: &str = "topology.kubernetes.io/zone";
@@ -15,9 +14,6 @@ pub(crate) const ZONE: &str = "topology.kubernetes.io/zone";
 const UNIT: i64 = 1 << 16;
 /// The raw score of a node that lacks a label.
 const IGNORED: i64 = -1;
-
-/// See the module's documentation.
-pub struct PodTopologySpread;
 
 impl Spread {
     pub(crate) fn filter(&self, node: NodeRef<'_>, delta: &Delta) -> Option<Refusal> {
@@ -85,43 +81,6 @@ fn normalize(scores: &mut [i64]) {
             _ if most == 0 => SCORE_MAX,
             crowding => SCORE_MAX * (most + least - crowding) / most,
         };
-    }
-}
-
-impl Filter for PodTopologySpread {
-    fn name(&self) -> &'static str {
-        "PodTopologySpread"
-    }
-
-    fn filter(&self, cycle: &Cycle<'_>, target: Target<'_>) -> Vec<Reason> {
-        let node = cycle.snapshot.nodes.named(&target.facts.name);
-        let refusal = node.and_then(|node| cycle.spread.filter(node, &Delta::default()));
-        refusal.map(|refusal| refusal.reasons).unwrap_or_default()
-    }
-
-    fn wakes_on(&self, change: Change) -> bool {
-        change != Change::NodeAllocatable
-    }
-}
-
-impl Score for PodTopologySpread {
-    fn name(&self) -> &'static str {
-        "PodTopologySpread"
-    }
-
-    fn weight(&self) -> i64 {
-        2
-    }
-
-    /// The weighted number of matching pods around; -1 if the node lacks a label.
-    fn score(&self, cycle: &Cycle<'_>, target: Target<'_>) -> i64 {
-        let nodes = &cycle.snapshot.nodes;
-        let Some(node) = nodes.named(&target.facts.name).filter(|_| !cycle.spread.soft.is_empty()) else { return 0 };
-        cycle.spread.crowding(node, &cycle.spread.weights(&nodes.iter().collect::<Vec<_>>()))
-    }
-
-    fn normalize(&self, cycle: &Cycle<'_>, scores: &mut [i64]) {
-        if cycle.spread.soft.is_empty() { scores.fill(0) } else { normalize(scores) }
     }
 }
 

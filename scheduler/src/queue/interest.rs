@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::facts::{PodInfo, TermKind};
 use crate::plugin::Change;
-use crate::plugins::{FILTERS, Plugin};
+use crate::plugins::Plugin;
 use crate::selectors::PodSelector;
 
 /// Something that happened in the cluster.
@@ -46,14 +46,21 @@ impl Interest {
         let by_any = |plugins: &[Plugin]| plugins.iter().any(|plugin| self.plugins.contains(plugin.name()));
         match event {
             Event::Any(Change::NodeAdded) => true,
-            Event::Any(change) => {
-                (by_affinity && matches!(change, Change::NodeLabels | Change::PodGone | Change::PodPlaced))
-                    || (change == Change::NodeLabels && by_any(&[Plugin::VolumeBinding, Plugin::VolumeZone]))
-                    || (matches!(change, Change::NodeLabels | Change::NodeAllocatable)
-                        && by_any(&[Plugin::DynamicResources]))
-                    || FILTERS.iter().any(|filter| self.plugins.contains(filter.name()) && filter.wakes_on(change))
+            Event::Any(Change::NodeAllocatable) => by_any(&[Plugin::NodeResourcesFit, Plugin::DynamicResources]),
+            Event::Any(Change::NodeLabels) => {
+                by_other_pods
+                    || by_any(&[
+                        Plugin::NodeAffinity,
+                        Plugin::VolumeBinding,
+                        Plugin::VolumeZone,
+                        Plugin::DynamicResources,
+                    ])
             }
-            Event::NodeRemoved => by_other_pods,
+            Event::Any(Change::NodeTaints) => {
+                by_any(&[Plugin::NodeUnschedulable, Plugin::TaintToleration, Plugin::PodTopologySpread])
+            }
+            Event::Any(Change::PodGone) => by_other_pods || by_any(&[Plugin::NodePorts, Plugin::NodeResourcesFit]),
+            Event::Any(Change::PodPlaced) | Event::NodeRemoved => by_other_pods,
             Event::NamespaceLabels => by_affinity,
             Event::Storage => by_any(&[Plugin::VolumeBinding, Plugin::NodeVolumeLimits]),
             Event::Devices => by_any(&[Plugin::DynamicResources]),
