@@ -465,15 +465,6 @@ impl Status {
     pub fn unavailable(message: impl Into<String>) -> Self {
         Self::failure(Reason::ServiceUnavailable, message)
     }
-
-    /// The operation could not be finished now but can be tried again.
-    pub fn server_timeout(resource: Grouped<'_>, operation: &str, retry_after_seconds: u32) -> Self {
-        let message = format!(
-            "The {operation} operation against {resource} could not be completed at this time, please try again."
-        );
-        let details = Details { name: operation.to_owned(), retry_after_seconds, ..resource.details("") };
-        Self::failure(Reason::ServerTimeout, message).with(details)
-    }
 }
 
 #[cfg(test)]

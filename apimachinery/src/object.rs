@@ -136,11 +136,6 @@ impl Object {
     pub fn finalizers(&self) -> impl Iterator<Item = &str> {
         self.meta("finalizers").map_or(&[][..], Node::items).iter().filter_map(Node::as_str)
     }
-
-    /// `metadata.ownerReferences`.
-    pub fn owner_references(&self) -> impl Iterator<Item = &Struct> {
-        self.meta("ownerReferences").map_or(&[][..], Node::items).iter().filter_map(Node::as_struct)
-    }
 }
 
 #[cfg(test)]

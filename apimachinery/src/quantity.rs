@@ -186,11 +186,6 @@ impl Quantity {
         self.nano % NANO_PER_UNIT == 0
     }
 
-    /// Whether it is a whole number of thousandths.
-    pub const fn is_milli(&self) -> bool {
-        self.nano % (NANO_PER_UNIT / 1000) == 0
-    }
-
     /// Whether it is nothing.
     pub const fn is_zero(&self) -> bool {
         self.nano == 0

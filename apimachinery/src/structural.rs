@@ -16,7 +16,7 @@ mod formats;
 mod parse;
 mod validate;
 
-pub use check::{Checker, check, has_rules, visit};
+pub use check::{Checker, check, visit};
 pub use defaulting::{default, default_within, drop_nulls};
 pub use formats::{is_known_format, is_valid as is_of_format};
 pub use parse::node as json_node;

@@ -304,27 +304,11 @@ impl Node {
         }
     }
 
-    /// The map, to be changed.
-    pub fn as_map_mut(&mut self) -> Option<&mut Map> {
-        match self {
-            Self::Map(map) => Some(map),
-            _ => None,
-        }
-    }
-
     /// The list's elements; empty for anything else.
     pub fn items(&self) -> &[Self] {
         match self {
             Self::List(items) => items,
             _ => &[],
-        }
-    }
-
-    /// The list, to be changed.
-    pub fn as_list_mut(&mut self) -> Option<&mut Vec<Self>> {
-        match self {
-            Self::List(items) => Some(items),
-            _ => None,
         }
     }
 

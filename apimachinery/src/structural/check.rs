@@ -106,11 +106,6 @@ fn check_root(schema: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// Whether the schema has rules in CEL anywhere.
-pub fn has_rules(schema: &Value) -> bool {
-    any(schema, &|schema| schema["x-kubernetes-validations"].as_array().is_some_and(|rules| !rules.is_empty()))
-}
-
 fn any(schema: &Value, is: &dyn Fn(&Value) -> bool) -> bool {
     let mut found = false;
     visit(schema, &mut |schema| found |= is(schema));

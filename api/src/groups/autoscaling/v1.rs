@@ -1,4 +1,3 @@
 //! Version 1 of the group.
 
 pub mod horizontal_pod_autoscaler;
-pub mod scale;

@@ -128,9 +128,3 @@ fn a_schema_with_a_status_apart_has_its_rules_below_the_root() {
     let found = told("{type: object, maxProperties: 1}");
     assert!(found[0].starts_with("s: Invalid value: {") && found[0].contains(": only [Description Type"), "{found:?}");
 }
-
-#[test]
-fn rules_in_cel_are_found_wherever_they_stand() {
-    assert!(has_rules(&read("{type: object, properties: {a: {items: {x-kubernetes-validations: [{rule: x}]}}}}")));
-    assert!(!has_rules(&read("{type: object, properties: {a: {default: {x-kubernetes-validations: [1]}}}}")));
-}

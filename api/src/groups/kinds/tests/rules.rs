@@ -7,9 +7,7 @@ use apimachinery::{
 };
 
 use crate::groups::kinds::testing::{check_all as check, created, defaulted, errors, row, update_errors, written};
-use crate::groups::{
-    apps, authentication, authorization, autoscaling::v1::scale, coordination, core, discovery, extensions, rbac,
-};
+use crate::groups::{apps, authentication, authorization, coordination, core, discovery, extensions, rbac};
 use crate::strategy::{FieldFilter, Kind};
 
 const TEMPLATE: &str = "{metadata: {labels: {app: web}}, spec: {containers: [{name: c, image: 'web:1'}]}}";
@@ -401,22 +399,6 @@ fn an_endpoint_slice_counts_its_changes() {
     changed.set("endpoints.0.addresses", vec!["10.0.0.2"]);
     kind.prepare_for_update(&mut changed, &old);
     assert_eq!(changed.generation(), 2);
-}
-
-#[test]
-fn a_scale_shows_and_sets_the_counts() {
-    let kind = &apps::v1::deployment::KIND;
-    let mut deployment = created(kind, &workload("replicas: 3"));
-    deployment.set("status.replicas", 2_i64);
-    let mut shown = scale::of(kind, &deployment).unwrap();
-    assert_eq!(shown.body.i64_at("spec.replicas"), Some(3));
-    assert_eq!((shown.body.i64_at("status.replicas"), shown.str_at("status.selector")), (Some(2), "app=web"));
-    shown.set("spec.replicas", -1_i64);
-    assert_eq!(scale::validate(&shown).len(), 1);
-    shown.set("spec.replicas", 5_i64);
-    scale::apply(kind, &mut deployment, &shown);
-    assert_eq!(deployment.body.i64_at("spec.replicas"), Some(5));
-    assert!(scale::of(&core::v1::pod::KIND, &deployment).is_none());
 }
 
 #[test]

@@ -309,6 +309,7 @@ fn replication_controllers_and_templates_have_upstreams_defaults_and_rules() {
 fn a_replication_controller_scales_by_its_plain_selector() {
     let kind = &replication_controller::KIND;
     let controller = created(kind, &format!("spec: {{template: {TEMPLATE}}}"));
-    let scale = crate::groups::autoscaling::v1::scale::of(kind, &controller).unwrap();
-    assert_eq!((scale.body.i64_at("spec.replicas"), scale.str_at("status.selector")), (Some(1), "app=web"));
+    let fields = kind.scale.as_ref().unwrap();
+    assert_eq!(controller.body.i64_at(fields.replicas), Some(1));
+    assert_eq!(controller.at(fields.selector).unwrap().str_at("app"), "web");
 }
