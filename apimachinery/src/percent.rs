@@ -1,6 +1,6 @@
 //! Percent-encoding of path segments and query values (RFC 3986).
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 /// Everything but the unreserved characters.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -10,9 +10,16 @@ pub fn encode(text: &str) -> String {
     utf8_percent_encode(text, ENCODED).collect()
 }
 
-/// Percent-decodes. A `%` without two hexadecimal digits stays, and what is not valid UTF-8 afterwards is replaced.
-pub fn decode(text: &str) -> String {
-    if text.contains('%') { percent_decode_str(text).decode_utf8_lossy().into_owned() } else { text.to_owned() }
+/// Percent-decodes. Returns `None` if an escape is malformed or the result is not UTF-8.
+pub fn decode(text: &str) -> Option<String> {
+    let mut pieces = text.split('%');
+    let mut bytes = Vec::from(pieces.next()?);
+    for piece in pieces {
+        let (digits, rest) = piece.split_at_checked(2).filter(|(digits, _)| !digits.starts_with('+'))?;
+        bytes.push(u8::from_str_radix(digits, 16).ok()?);
+        bytes.extend_from_slice(rest.as_bytes());
+    }
+    String::from_utf8(bytes).ok()
 }
 
 #[cfg(test)]
@@ -27,12 +34,14 @@ mod tests {
             ("Az09-._~", "Az09-._~"),
         ] {
             assert_eq!(encode(text), encoded);
-            assert_eq!(decode(encoded), text);
+            assert_eq!(decode(encoded).as_deref(), Some(text));
         }
     }
 
     #[test]
-    fn malformed_escapes_stay_and_invalid_text_is_replaced() {
-        assert_eq!(decode("%zz %+5 %2f %ff 5%"), "%zz %+5 / \u{fffd} 5%");
+    fn malformed_escapes_and_invalid_text_are_refused() {
+        for text in ["%zz", "%+5", "%ff", "5%"] {
+            assert_eq!(decode(text), None, "{text}");
+        }
     }
 }

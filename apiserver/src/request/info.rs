@@ -11,7 +11,7 @@ use crate::{
     error::Result,
     request::{
         negotiation,
-        query::{self, Query},
+        query::Query,
     },
 };
 
@@ -51,7 +51,7 @@ pub(crate) struct RequestInfo {
 impl RequestInfo {
     /// Reads a request's head, and refuses a path, parameter or header that cannot be read.
     pub(crate) fn read(parts: &Parts) -> Result<Self> {
-        let Some(path) = query::decode(parts.uri.path()) else {
+        let Some(path) = apimachinery::percent::decode(parts.uri.path()) else {
             return Err(Status::bad_request("the path cannot be read: percent-encode it as UTF-8").into());
         };
         let mut info = Self { verb: method_verb(&parts.method), ..Self::default() };

@@ -1,6 +1,7 @@
 //! A request's query string, decoded once. As in Kubernetes, the first value of a repeated parameter counts.
 
 use api::status::Status;
+use apimachinery::percent::decode;
 
 use crate::error::Result;
 
@@ -61,18 +62,6 @@ impl Query {
     pub(crate) fn is_dry_run(&self) -> bool {
         self.all("dryRun").any(|value| value == "All")
     }
-}
-
-/// Percent-decodes. Returns `None` if an escape is malformed or the result is not UTF-8.
-pub(crate) fn decode(text: &str) -> Option<String> {
-    let mut pieces = text.split('%');
-    let mut bytes = Vec::from(pieces.next()?);
-    for piece in pieces {
-        let (digits, rest) = piece.split_at_checked(2).filter(|(digits, _)| !digits.starts_with('+'))?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend_from_slice(rest.as_bytes());
-    }
-    String::from_utf8(bytes).ok()
 }
 
 #[cfg(test)]

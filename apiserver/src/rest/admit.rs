@@ -16,7 +16,7 @@ use crate::{
         dynamic::request::{Freshness, Options, Request},
     },
     error::Result,
-    request::query::{self, Query},
+    request::query::Query,
 };
 
 /// Admits the body of a POST to a subresource.
@@ -41,7 +41,7 @@ pub(crate) async fn connect(context: &mut RequestContext) -> Result<()> {
 
     if subresource.name == "proxy" {
         let path = PodProxyOptions::like(&admitted).path();
-        if query::decode(context.proxy_path()).as_deref() != Some(path) {
+        if percent::decode(context.proxy_path()).as_deref() != Some(path) {
             let segments: Vec<String> = path.trim_start_matches('/').split('/').map(percent::encode).collect();
             context.admitted = Some(Admitted::ProxyPath(format!("/{}", segments.join("/"))));
         }
@@ -70,7 +70,8 @@ fn clean(path: &str) -> String {
 fn options(context: &RequestContext, kind: &str) -> Result<Object> {
     let mut options = Object::of("v1", kind).ok_or_else(|| Status::internal(format!("no type for {kind}")))?;
     if context.info().subresource() == "proxy" {
-        let path = query::decode(context.proxy_path()).ok_or_else(|| Status::bad_request("the path cannot be read"))?;
+        let path =
+            percent::decode(context.proxy_path()).ok_or_else(|| Status::bad_request("the path cannot be read"))?;
         if !path.is_empty() {
             PodProxyOptions::edit(&mut options).path().set(clean(&path));
         }

@@ -72,7 +72,7 @@ fn dns_rules_are_bounded(input: &[u8]) -> Option<()> {
 
 fn scalar_comes_back(input: &[u8]) -> Option<()> {
     let text = text(input)?;
-    assert_eq!(percent::decode(&percent::encode(text)), text);
+    assert_eq!(percent::decode(&percent::encode(text)).as_deref(), Some(text));
     let quantity = text.parse::<Quantity>().ok();
     if let Some(quantity) = quantity {
         assert_eq!(quantity.to_string().parse().ok(), Some(quantity), "{quantity}");

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use api::status::Status;
-use apimachinery::names;
+use apimachinery::{names, percent};
 use http::HeaderMap;
 
 use super::{ANONYMOUS, UNAUTHENTICATED};
@@ -12,7 +12,6 @@ use crate::{
     error::{Error, Result},
     request::{
         info::RequestInfo,
-        query,
         user::{AUTHENTICATED, SERVICE_ACCOUNT_PREFIX, UserInfo},
     },
 };
@@ -79,7 +78,7 @@ fn wanted(headers: &HeaderMap) -> Result<Option<Wanted>> {
             ("user", _) => name = name.or(Some(value)),
             ("uid", _) => uid = uid.or(Some(value)),
             ("group", _) => wanted.groups.push(value),
-            (_, Some(key)) => wanted.extra.entry(query::decode(key).ok_or_else(unreadable)?).or_default().push(value),
+            (_, Some(key)) => wanted.extra.entry(percent::decode(key).ok_or_else(unreadable)?).or_default().push(value),
             _ => {}
         }
     }

@@ -1,5 +1,6 @@
 //! Keeps other sites and the pods' own pages away from the user's rights.
 
+use apimachinery::percent::decode;
 use http::{HeaderMap, HeaderName, HeaderValue, header, request::Parts};
 
 use crate::any_kind::Failure;
@@ -69,17 +70,6 @@ pub(super) fn subresource(path: &str) -> Result<String, Failure> {
         ));
     }
     Ok(subresource.to_owned())
-}
-
-fn decode(segment: &str) -> Option<String> {
-    let mut pieces = segment.split('%');
-    let mut bytes = pieces.next()?.as_bytes().to_vec();
-    for piece in pieces {
-        let (digits, rest) = piece.split_at_checked(2).filter(|(digits, _)| !digits.starts_with('+'))?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend(rest.bytes());
-    }
-    String::from_utf8(bytes).ok()
 }
 
 #[cfg(test)]
