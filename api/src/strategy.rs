@@ -71,6 +71,10 @@ pub struct Subresource {
 }
 
 impl Subresource {
+    /// The `scale` of a built-in workload.
+    pub(crate) const SCALE: Self =
+        Self { name: "scale", group: "autoscaling", version: "v1", kind: "Scale", verbs: READ_AND_CHANGE };
+
     /// The `status` of a kind.
     pub(crate) const fn status(kind: &'static str) -> Self {
         Self { name: "status", group: "", version: "", kind, verbs: READ_AND_CHANGE }

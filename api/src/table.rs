@@ -54,6 +54,13 @@ pub const fn age_column() -> Column {
     column("Age", "How long ago the server created the object, by the server's clock.")
 }
 
+/// The names of a workload's containers.
+pub(crate) const CONTAINERS: Column = wide("Containers", "Names of the containers in the template.");
+/// The images of a workload's containers.
+pub(crate) const IMAGES: Column = wide("Images", "Images of the containers in the template.");
+/// A workload's selector.
+pub(crate) const SELECTOR: Column = wide("Selector", "The label selector for the pods.");
+
 /// One cell.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(untagged)]

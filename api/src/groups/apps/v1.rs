@@ -6,6 +6,6 @@ pub mod deployment;
 pub mod replica_set;
 pub mod stateful_set;
 
-mod workload;
+pub(crate) mod workload;
 
 pub(crate) use workload::{check_count_or_percent, select_by_template};

@@ -17,7 +17,7 @@ use super::workload;
 use crate::groups::core::v1::{pod_spec::check_not_negative, pod_template};
 use crate::meta::shown_in_full;
 use crate::strategy::{Generation, Kind, Subresource};
-use crate::table::{Row, age_column, column, integer, name_column, wide};
+use crate::table::{CONTAINERS, IMAGES, Row, SELECTOR, age_column, column, integer, name_column};
 
 /// Where the number of templates there have been is kept; it was a field before `apps/v1`.
 pub(crate) const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
@@ -41,9 +41,9 @@ pub static KIND: Kind = Kind {
         integer("Available", "Nodes on which the pod is available."),
         column("Node Selector", "The node selector of the pods."),
         age_column(),
-        wide("Containers", "Names of the containers in the template."),
-        wide("Images", "Images of the containers in the template."),
-        wide("Selector", "The label selector for the pods."),
+        CONTAINERS,
+        IMAGES,
+        SELECTOR,
     ],
     row,
     generation: Generation::Spec,

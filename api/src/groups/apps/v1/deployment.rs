@@ -16,8 +16,8 @@ use jiff::Timestamp;
 use super::workload;
 use crate::groups::core::v1::{pod_spec::check_not_negative, pod_template};
 use crate::meta::{check_ratcheted, shown_in_full};
-use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Subresource};
-use crate::table::{Cell, Row, age_column, column, name_column, wide};
+use crate::strategy::{Generation, Kind, Subresource};
+use crate::table::{CONTAINERS, Cell, IMAGES, Row, SELECTOR, age_column, column, name_column};
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -27,10 +27,7 @@ pub static KIND: Kind = Kind {
     kind: "Deployment",
     short_names: &["deploy"],
     categories: &["all"],
-    subresources: &[
-        Subresource { name: "scale", group: "autoscaling", version: "v1", kind: "Scale", verbs: READ_AND_CHANGE },
-        Subresource::status("Deployment"),
-    ],
+    subresources: &[Subresource::SCALE, Subresource::status("Deployment")],
     ty: &types::APPS_V1_DEPLOYMENT,
     columns: &[
         name_column(),
@@ -38,9 +35,9 @@ pub static KIND: Kind = Kind {
         column("Up-to-date", "Pods of the current template."),
         column("Available", "Pods that are available."),
         age_column(),
-        wide("Containers", "Names of the containers in the template."),
-        wide("Images", "Images of the containers in the template."),
-        wide("Selector", "The label selector for the pods."),
+        CONTAINERS,
+        IMAGES,
+        SELECTOR,
     ],
     row,
     generation: Generation::SpecOrAnnotations,

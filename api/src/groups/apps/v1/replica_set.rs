@@ -12,8 +12,8 @@ use jiff::Timestamp;
 use super::workload;
 use crate::groups::core::v1::{pod_spec::check_not_negative, pod_template};
 use crate::meta::check_ratcheted;
-use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Subresource};
-use crate::table::{Row, age_column, integer, name_column, wide};
+use crate::strategy::{Generation, Kind, Subresource};
+use crate::table::{CONTAINERS, IMAGES, Row, SELECTOR, age_column, integer, name_column};
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -23,10 +23,7 @@ pub static KIND: Kind = Kind {
     kind: "ReplicaSet",
     short_names: &["rs"],
     categories: &["all"],
-    subresources: &[
-        Subresource { name: "scale", group: "autoscaling", version: "v1", kind: "Scale", verbs: READ_AND_CHANGE },
-        Subresource::status("ReplicaSet"),
-    ],
+    subresources: &[Subresource::SCALE, Subresource::status("ReplicaSet")],
     ty: &types::APPS_V1_REPLICA_SET,
     columns: &[
         name_column(),
@@ -34,9 +31,9 @@ pub static KIND: Kind = Kind {
         integer("Current", "The current number of pods."),
         integer("Ready", "The number of ready pods."),
         age_column(),
-        wide("Containers", "Names of the containers in the template."),
-        wide("Images", "Images of the containers in the template."),
-        wide("Selector", "The label selector for the pods."),
+        CONTAINERS,
+        IMAGES,
+        SELECTOR,
     ],
     row,
     generation: Generation::Spec,

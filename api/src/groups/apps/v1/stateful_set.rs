@@ -19,8 +19,8 @@ use jiff::Timestamp;
 use super::workload;
 use crate::groups::core::v1::{persistent_volume_claim, pod_spec::check_not_negative, pod_template};
 use crate::meta::shown_in_full;
-use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Subresource};
-use crate::table::{Cell, Row, age_column, column, name_column, wide};
+use crate::strategy::{Generation, Kind, Subresource};
+use crate::table::{CONTAINERS, Cell, IMAGES, Row, age_column, column, name_column};
 use crate::warnings::Warnings;
 
 /// The fields of a specification that may change.
@@ -42,17 +42,14 @@ pub static KIND: Kind = Kind {
     kind: "StatefulSet",
     short_names: &["sts"],
     categories: &["all"],
-    subresources: &[
-        Subresource { name: "scale", group: "autoscaling", version: "v1", kind: "Scale", verbs: READ_AND_CHANGE },
-        Subresource::status("StatefulSet"),
-    ],
+    subresources: &[Subresource::SCALE, Subresource::status("StatefulSet")],
     ty: &types::APPS_V1_STATEFUL_SET,
     columns: &[
         name_column(),
         column("Ready", "Ready pods, out of the desired number."),
         age_column(),
-        wide("Containers", "Names of the containers in the template."),
-        wide("Images", "Images of the containers in the template."),
+        CONTAINERS,
+        IMAGES,
     ],
     row,
     // Its pods are hosts of that name and a number.

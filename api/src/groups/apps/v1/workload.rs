@@ -76,7 +76,7 @@ pub(super) fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
 }
 
 /// Counts in a status are never negative.
-pub(super) fn check_counts(counts: &[(&str, i64)], errors: &mut Errors) {
+pub(crate) fn check_counts(counts: &[(&str, i64)], errors: &mut Errors) {
     let path = Path::Root.field("status");
     for &(field, count) in counts {
         check_not_negative(count, &path.field(field), errors);
@@ -84,7 +84,7 @@ pub(super) fn check_counts(counts: &[(&str, i64)], errors: &mut Errors) {
 }
 
 /// No part of the pods in a status is greater than all of them.
-pub(super) fn check_parts(parts: &[(&str, i64)], total: i64, errors: &mut Errors) {
+pub(crate) fn check_parts(parts: &[(&str, i64)], total: i64, errors: &mut Errors) {
     let path = Path::Root.field("status");
     for &(field, part) in parts {
         if part > total {
@@ -94,7 +94,7 @@ pub(super) fn check_parts(parts: &[(&str, i64)], total: i64, errors: &mut Errors
 }
 
 /// Only a pod that is ready can be available.
-pub(super) fn check_available(object: &Object, errors: &mut Errors) {
+pub(crate) fn check_available(object: &Object, errors: &mut Errors) {
     let status = Deployment::like(object).status();
     if status.available_replicas() > status.ready_replicas() {
         let path = Path::Root.field("status");

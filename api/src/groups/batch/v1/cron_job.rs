@@ -21,7 +21,7 @@ use crate::groups::core::v1::{
     pod_template,
 };
 use crate::strategy::{Generation, Kind, Subresource};
-use crate::table::{Cell, Row, age_column, column, integer, name_column, or_none, wide};
+use crate::table::{CONTAINERS, Cell, IMAGES, Row, SELECTOR, age_column, column, integer, name_column, or_none};
 
 /// The longest name to which the time of a Job can still be added.
 const NAME_MAX: usize = 52;
@@ -44,9 +44,9 @@ pub static KIND: Kind = Kind {
         integer("Active", "The number of running Jobs."),
         column("Last Schedule", "How long ago a job was last started."),
         age_column(),
-        wide("Containers", "Names of the containers in the template."),
-        wide("Images", "Images of the containers in the template."),
-        wide("Selector", "The label selector for the pods."),
+        CONTAINERS,
+        IMAGES,
+        SELECTOR,
     ],
     row,
     generation: Generation::Spec,

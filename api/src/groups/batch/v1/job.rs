@@ -16,7 +16,7 @@ use jiff::Timestamp;
 
 use crate::groups::core::v1::pod_template;
 use crate::strategy::{Generation, Kind, SelectableField, Subresource, field_paths};
-use crate::table::{Cell, Row, age_column, column, name_column, or_none, wide};
+use crate::table::{CONTAINERS, Cell, IMAGES, Row, SELECTOR, age_column, column, name_column, or_none};
 use crate::warnings::Warnings;
 
 mod check;
@@ -52,9 +52,9 @@ pub static KIND: Kind = Kind {
         column("Completions", "Succeeded pods, out of the required number."),
         column("Duration", "How long the job took, or has taken until now."),
         age_column(),
-        wide("Containers", "Names of the containers in the template."),
-        wide("Images", "Images of the containers in the template."),
-        wide("Selector", "The label selector for the pods."),
+        CONTAINERS,
+        IMAGES,
+        SELECTOR,
     ],
     row,
     generation: Generation::Spec,

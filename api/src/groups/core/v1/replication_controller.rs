@@ -10,9 +10,10 @@ use apimachinery::{
 };
 use jiff::Timestamp;
 
+use crate::groups::apps::v1::workload;
 use crate::groups::core::v1::{pod_spec::check_not_negative, pod_template};
-use crate::strategy::{Generation, Kind, READ_AND_CHANGE, ScaleFields, SelectableField, Subresource, field_paths};
-use crate::table::{Row, age_column, integer, name_column, wide};
+use crate::strategy::{Generation, Kind, SelectableField, Subresource, field_paths};
+use crate::table::{CONTAINERS, IMAGES, Row, SELECTOR, age_column, integer, name_column};
 
 const FIELDS: [SelectableField; 1] = [SelectableField { absent: "0", ..SelectableField::text("status.replicas") }];
 
@@ -23,10 +24,7 @@ pub static KIND: Kind = Kind {
     kind: "ReplicationController",
     short_names: &["rc"],
     categories: &["all"],
-    subresources: &[
-        Subresource { name: "scale", group: "autoscaling", version: "v1", kind: "Scale", verbs: READ_AND_CHANGE },
-        Subresource::status("ReplicationController"),
-    ],
+    subresources: &[Subresource::SCALE, Subresource::status("ReplicationController")],
     ty: &types::CORE_V1_REPLICATION_CONTROLLER,
     selectable: &FIELDS,
     field_paths: &field_paths(&FIELDS),
@@ -36,17 +34,13 @@ pub static KIND: Kind = Kind {
         integer("Current", "The current number of pods."),
         integer("Ready", "The number of ready pods."),
         age_column(),
-        wide("Containers", "Names of the containers in the template."),
-        wide("Images", "Images of the containers in the template."),
-        wide("Selector", "The label selector for the pods."),
+        CONTAINERS,
+        IMAGES,
+        SELECTOR,
     ],
     row,
     generation: Generation::Spec,
-    scale: Some(ScaleFields {
-        replicas: "spec.replicas",
-        status_replicas: "status.replicas",
-        selector: "spec.selector",
-    }),
+    scale: Some(workload::SCALE),
     orphan_by_default: true,
     defaults,
     check,
@@ -108,28 +102,16 @@ fn check(controller: &Object, errors: &mut Errors) {
 }
 
 fn check_status_update(new: &Object, _: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("status");
     let status = ReplicationController::of(new).status();
-    for (field, count) in [
-        ("replicas", status.replicas()),
+    let parts = [
         ("fullyLabeledReplicas", status.fully_labeled_replicas()),
         ("readyReplicas", status.ready_replicas()),
         ("availableReplicas", status.available_replicas()),
-        ("observedGeneration", status.observed_generation()),
-    ] {
-        check_not_negative(count, &path.field(field), errors);
-    }
-    for (field, count) in [
-        ("fullyLabeledReplicas", status.fully_labeled_replicas()),
-        ("readyReplicas", status.ready_replicas()),
-        ("availableReplicas", status.available_replicas()),
-    ] {
-        if count > status.replicas() {
-            errors.invalid(&path.field(field), count, "cannot be greater than status.replicas");
-        }
-    }
-    if status.available_replicas() > status.ready_replicas() {
-        let path = path.field("availableReplicas");
-        errors.invalid(&path, status.available_replicas(), "cannot be greater than readyReplicas");
-    }
+    ];
+
+    workload::check_counts(&[("replicas", status.replicas())], errors);
+    workload::check_counts(&parts, errors);
+    workload::check_counts(&[("observedGeneration", status.observed_generation())], errors);
+    workload::check_parts(&parts, status.replicas(), errors);
+    workload::check_available(new, errors);
 }
