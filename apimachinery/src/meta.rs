@@ -10,9 +10,9 @@ const ANNOTATIONS_MAX: usize = 256 * 1024;
 /// Keys and values of labels.
 pub fn check_labels(labels: Option<&Map>, path: &Path<'_>, errors: &mut Errors) {
     for (key, value) in labels.into_iter().flat_map(Map::iter) {
-        errors.invalid_each(path, key, names::qualified_name(key));
+        errors.check(path, key, names::qualified_name);
         let value = value.as_str().unwrap_or("");
-        errors.invalid_each(path, value, names::label_value(value));
+        errors.check(path, value, names::label_value);
     }
 }
 

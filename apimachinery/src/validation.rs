@@ -28,6 +28,13 @@ pub enum Path<'a> {
 }
 
 impl<'a> Path<'a> {
+    /// An object's `metadata`.
+    pub const METADATA: Self = Path::Field(&Path::Root, "metadata");
+    /// An object's `spec`.
+    pub const SPEC: Self = Path::Field(&Path::Root, "spec");
+    /// An object's `status`.
+    pub const STATUS: Self = Path::Field(&Path::Root, "status");
+
     /// A field below this one.
     pub const fn field(&'a self, name: &'a str) -> Path<'a> {
         Path::Field(self, name)
@@ -41,6 +48,11 @@ impl<'a> Path<'a> {
     /// An entry of this map.
     pub const fn key(&'a self, key: &'a str) -> Path<'a> {
         Path::Key(self, key)
+    }
+
+    /// The items of the list at this path, each with its own path.
+    pub fn items<I: IntoIterator>(&'a self, list: I) -> impl Iterator<Item = (Path<'a>, I::Item)> {
+        list.into_iter().enumerate().map(move |(index, item)| (self.index(index), item))
     }
 }
 
@@ -289,26 +301,31 @@ impl Errors {
         }
     }
 
+    /// Reports all that `rule` has against `value`.
+    pub fn check(&mut self, path: &Path<'_>, value: &str, rule: impl Fn(&str) -> Vec<String>) {
+        self.invalid_each(path, value, rule(value));
+    }
+
     /// Checks a text by a rule of [`crate::names`]. An empty one is reported as missing.
     pub fn check_required(&mut self, path: &Path<'_>, value: &str, rule: impl Fn(&str) -> Vec<String>) {
         if value.is_empty() {
             self.required(path, "");
         } else {
-            self.invalid_each(path, value, rule(value));
+            self.check(path, value, rule);
         }
     }
 
     /// Checks a text that may be empty by a rule.
     pub fn check_unless_empty(&mut self, path: &Path<'_>, value: &str, rule: impl Fn(&str) -> Vec<String>) {
         if !value.is_empty() {
-            self.invalid_each(path, value, rule(value));
+            self.check(path, value, rule);
         }
     }
 
     /// Checks a text that may be absent by a rule, which also judges an empty one.
     pub fn check_if_set(&mut self, path: &Path<'_>, value: Option<&str>, rule: impl Fn(&str) -> Vec<String>) {
         if let Some(value) = value {
-            self.invalid_each(path, value, rule(value));
+            self.check(path, value, rule);
         }
     }
 

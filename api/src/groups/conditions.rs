@@ -13,18 +13,17 @@ const MESSAGE_MAX: usize = 32 * 1024;
 /// Checks `status.conditions` of a kind whose conditions are of the standard type.
 pub(super) fn check(object: &Object, errors: &mut Errors) {
     let conditions = List::like(Unstructured::like(object).status().conditions());
-    check_list(conditions, &Path::Root.field("status").field("conditions"), errors);
+    check_list(conditions, &Path::STATUS.field("conditions"), errors);
 }
 
 /// Checks a list of standard conditions, wherever it is.
 pub(super) fn check_list(conditions: List<'_, Condition<'_>>, path: &Path<'_>, errors: &mut Errors) {
     let mut seen = std::collections::HashSet::new();
-    for (index, condition) in conditions.iter().enumerate() {
-        let path = path.index(index);
+    for (path, condition) in path.items(conditions.iter()) {
         if !seen.insert(condition.type_()) {
             errors.duplicate(&path.field("type"), condition.type_());
         }
-        errors.invalid_each(&path.field("type"), condition.type_(), names::qualified_name(condition.type_()));
+        errors.check(&path.field("type"), condition.type_(), names::qualified_name);
         errors.check_one_of(&path.field("status"), condition.status(), &["False", "True", "Unknown"]);
 
         let generation = condition.observed_generation();

@@ -11,7 +11,7 @@ use crate::meta::{IMMUTABLE, check_immutable, shown};
 /// Reports any change of the spec.
 pub(super) fn check_spec(new: &Object, old: &Object, errors: &mut Errors) {
     let [new, old] = [new, old].map(|object| Unstructured::like(object).spec().as_node());
-    check_immutable(new, old, &Path::Root.field("spec"), errors);
+    check_immutable(new, old, &Path::SPEC, errors);
 }
 
 /// Reports a change of a string.

@@ -99,7 +99,7 @@ impl Custom {
     pub(crate) fn check_with(&self, new: &Object, old: Option<&Object>, host: &dyn RuleHost, errors: &mut Errors) {
         let schema = self.slot().load();
         if let Some(metadata) = schema.property("metadata") {
-            let path = Path::Root.field("metadata");
+            let path = Path::METADATA;
             for name in ["name", "generateName"] {
                 let value = new.metadata().and_then(|metadata| metadata.get(name));
                 if let (Some(schema), Some(value)) = (metadata.property(name), value) {

@@ -13,7 +13,7 @@ use crate::meta::{IMMUTABLE, check_annotations, check_distinct, check_labels, ch
 
 /// The names and sizes of an object's metadata.
 pub(super) fn check(kind: &Kind, object: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("metadata");
+    let path = Path::METADATA;
     if object.name().is_empty() {
         errors.required(&path.field("name"), "name or generateName is required");
     } else {
@@ -22,7 +22,7 @@ pub(super) fn check(kind: &Kind, object: &Object, errors: &mut Errors) {
     match (kind.is_namespaced(), object.namespace()) {
         (true, "") => errors.required(&path.field("namespace"), ""),
         (true, namespace) => {
-            errors.invalid_each(&path.field("namespace"), namespace, names::dns1123_label(namespace));
+            errors.check(&path.field("namespace"), namespace, names::dns1123_label);
         }
         (false, "") => {}
         (false, _) => errors.forbidden(&path.field("namespace"), "not allowed on this type"),
@@ -68,7 +68,7 @@ fn check_common(kind: &Kind, object: &Object, path: &Path<'_>, errors: &mut Erro
     check_owners(object, &path.field("ownerReferences"), errors);
     let path = path.field("finalizers");
     for finalizer in object.finalizers() {
-        errors.invalid_each(&path, finalizer, names::qualified_name(finalizer));
+        errors.check(&path, finalizer, names::qualified_name);
     }
     if object.finalizers().next().is_some() && needs_qualified_finalizers(kind) {
         let finalizers = object.finalizers().enumerate();
@@ -114,7 +114,7 @@ fn check_owners(object: &Object, path: &Path<'_>, errors: &mut Errors) {
 
 /// What an update may not change.
 pub(super) fn check_update(kind: &Kind, new: &Object, old: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("metadata");
+    let path = Path::METADATA;
     for field in ["name", "namespace", "uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds"] {
         let [new, old] = [new, old].map(|object| object.metadata().and_then(|metadata| metadata.get(field)));
         if new != old {

@@ -96,7 +96,7 @@ pub fn check_object(selector: Option<&Node>, path: &Path<'_>, errors: &mut Error
             operator => errors.invalid(&path.field("operator"), operator, "not a valid selector operator"),
         }
         let key = expression.key();
-        errors.invalid_each(&path.field("key"), key, names::qualified_name(key));
+        errors.check(&path.field("key"), key, names::qualified_name);
         errors.check_each(&path.field("values"), expression.values().iter(), names::label_value);
     }
 }

@@ -358,7 +358,7 @@ fn check_metadata(metadata: &Node, path: &Path<'_>, errors: &mut Errors) {
     match json::decode_struct(&types::META_V1_OBJECT_META, &text, json::Options::LENIENT) {
         Ok((known, _)) => {
             let (name, namespace) = (ObjectMeta::of(&known).name(), ObjectMeta::of(&known).namespace());
-            errors.invalid_each(&path.field("name"), name, names::path_segment(name));
+            errors.check(&path.field("name"), name, names::path_segment);
             errors.check_unless_empty(&path.field("namespace"), namespace, names::dns1123_label);
             let map = |name: &str| known.get(name).and_then(Node::as_map);
             meta::check_labels(map("labels"), &path.field("labels"), errors);

@@ -95,7 +95,7 @@ pub(super) fn validate(change: &Change<'_>, object: &Object) -> Result<()> {
             let signer = signer_of(object);
             if !is_allowed(change, signer, "sign") {
                 let why = format!("User {:?} is not permitted to \"sign\" for signer {signer:?}", change.user.name);
-                errors.forbidden(&Path::Root.field("spec").field("signerName"), why);
+                errors.forbidden(&Path::SPEC.field("signerName"), why);
             }
             change.refuse_invalid(object, &errors)
         }
@@ -142,7 +142,7 @@ fn check_request(change: &Change<'_>, object: &Object) -> Result<()> {
     let der = request::request_der(object).unwrap_or_default();
     let mut errors = Errors::new();
     let mut refuse = |why: String| {
-        let path = Path::Root.field("spec");
+        let path = Path::SPEC;
         errors.invalid(&path.field("request"), CertificateSigningRequest::like(object).spec().request(), why);
     };
     let organizations = match X509CertificationRequest::from_der(&der) {
@@ -181,7 +181,7 @@ fn check_authorities(change: &Change<'_>, object: &Object) -> Result<()> {
             Ok((_, certificate)) if !certificate.is_ca() => "does not have the CA bit set",
             Ok(_) => continue,
         };
-        let path = Path::Root.field("spec");
+        let path = Path::SPEC;
         errors.invalid(&path.field("trustBundle"), "<value omitted>", format!("entry {index} {problem}"));
     }
     change.refuse_invalid(object, &errors)

@@ -32,8 +32,7 @@ pub(super) async fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
     }
     let mut errors = Errors::new();
     // The path is that of claims, and of their first beta, for templates too.
-    let path = Path::Root.field("spec");
-    let path = path.field("devices");
+    let path = Path::SPEC.field("devices");
     let path = path.field("requests");
     let why = format!("admin access to devices requires the `{LABEL}: true` label on the containing namespace");
     errors.forbidden(&path.index(index).field("adminAccess"), why);

@@ -97,7 +97,7 @@ pub(super) async fn admit(change: &Change<'_>, service: &Object) -> Result<()> {
     check_machines(change, &mut findings)?;
     check_services(change, &mut findings)?;
     let mut errors = Errors::default();
-    let spec = Path::Root.field("spec");
+    let spec = Path::SPEC;
     let list = spec.field("externalIPs");
     for (index, text) in Service::of(service).spec().external_ips().iter().enumerate() {
         let Ok(address) = text.parse::<IpAddr>() else { continue };

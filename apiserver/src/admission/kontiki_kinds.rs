@@ -61,11 +61,7 @@ pub(super) async fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
     if change.is("apiextensions.k8s.io", "customresourcedefinitions") && change.operation == Operation::Create {
         let spec = CustomResourceDefinition::like(object).spec();
         if is_built_in(spec.group(), spec.names().plural()) {
-            errors.invalid(
-                &Path::Root.field("spec").field("group"),
-                GROUP,
-                "has this kind built in: use your own group",
-            );
+            errors.invalid(&Path::SPEC.field("group"), GROUP, "has this kind built in: use your own group");
         }
     } else if is_built_in(change.kind.group, change.kind.plural) {
         require_feature_level(change).await?;
@@ -88,7 +84,7 @@ async fn require_feature_level(change: &Change<'_>) -> Result<()> {
 }
 
 fn check(change: &Change<'_>, object: &Object, errors: &mut Errors) {
-    let spec = Path::Root.field("spec");
+    let spec = Path::SPEC;
     let given = Unstructured::of(object).spec();
     let is_changed = || change.old.is_some_and(|old| Unstructured::of(old).spec() != given);
     if change.is(GROUP, "volumebackuppolicies") {
@@ -125,7 +121,7 @@ fn check(change: &Change<'_>, object: &Object, errors: &mut Errors) {
 }
 
 fn check_restore(restore: RestoreSpec<'_>, errors: &mut Errors) {
-    let spec = Path::Root.field("spec");
+    let spec = Path::SPEC;
     let is_name = |name: &str| Repository { namespace: name.to_owned(), claim: name.to_owned() }.is_valid();
     for (field, name) in
         [("namespace", restore.namespace()), ("sourceNamespace", restore.source_namespace()), ("node", restore.node())]
@@ -144,8 +140,7 @@ fn check_restore(restore: RestoreSpec<'_>, errors: &mut Errors) {
     if !(1..=RESTORED_CLAIMS_MAX).contains(&claims.len()) {
         return errors.forbidden(&path, format!("must name from 1 to {RESTORED_CLAIMS_MAX} claims"));
     }
-    for (index, claim) in claims.iter().enumerate() {
-        let path = path.index(index);
+    for (path, claim) in path.items(claims.iter()) {
         let name = claim.name();
         if !is_name(name) || !names.insert(name) {
             errors.invalid(

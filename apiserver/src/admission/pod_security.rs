@@ -200,8 +200,7 @@ fn matters(new: &Object, old: Option<&Object>) -> bool {
 /// The labels of a namespace must be readable. A version that is already stored blocks no update, and counts as `latest`.
 fn labels(namespace: &Object, old: Option<&Object>) -> Result<()> {
     let mut errors = Errors::default();
-    let path = Path::Root.field("metadata");
-    let path = path.field("labels");
+    let path = Path::METADATA.field("labels");
     for mode in [ENFORCE, AUDIT, WARN] {
         if let Some(level) = namespace.label(mode.0)
             && !LEVELS.contains(&level)

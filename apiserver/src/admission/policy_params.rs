@@ -49,7 +49,7 @@ pub(super) async fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
         return Ok(());
     };
     let mut errors = Errors::new();
-    errors.forbidden(&Path::Root.field("spec").field(field), why);
+    errors.forbidden(&Path::SPEC.field(field), why);
     change.refuse_invalid(object, &errors)
 }
 

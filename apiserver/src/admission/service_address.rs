@@ -142,7 +142,7 @@ fn check(change: &Change<'_>, service: &Object, ips: &[String]) -> Result<()> {
         let detail = format!(
             "failed to allocate IP {ip}: the provided IP ({ip}) is not in the valid range. The range of valid IPs is {known}"
         );
-        errors.invalid(&Path::Root.field("spec").field("clusterIPs"), Value::text(format!("[\"{ip}\"]")), detail);
+        errors.invalid(&Path::SPEC.field("clusterIPs"), Value::text(format!("[\"{ip}\"]")), detail);
     }
     change.refuse_invalid(service, &errors)
 }
@@ -161,7 +161,7 @@ fn ports(change: &Change<'_>, service: &mut Object, internal: bool) -> Result<()
     let chosen = spec.ports().iter().rev().filter(|port| port.node_port() != 0);
     let mut by_port: BTreeMap<i64, i64> = chosen.map(|port| (port.port(), port.node_port())).collect();
     let mut errors = Errors::default();
-    let list = Path::Root.field("spec");
+    let list = Path::SPEC;
     let list = list.field("ports");
     for (at, mut port) in Service::edit(&mut *service).spec().ports().iter_mut().enumerate() {
         let mut number = port.view().node_port();
@@ -209,7 +209,7 @@ fn health_check_port(change: &Change<'_>, service: &mut Object) -> Result<()> {
     }
     Service::edit(&mut *service).spec().health_check_node_port().set(number);
     let mut errors = Errors::default();
-    check_port(change, number, &Path::Root.field("spec").field("healthCheckNodePort"), &mut errors);
+    check_port(change, number, &Path::SPEC.field("healthCheckNodePort"), &mut errors);
     change.refuse_invalid(service, &errors)
 }
 

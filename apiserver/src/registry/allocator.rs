@@ -63,7 +63,7 @@ pub(crate) fn difference(
 pub(crate) fn taken(kind: &Kind, object: &Object, claims: &BTreeSet<String>, storage: &Storage) -> Error {
     let view = storage.view();
     let mut errors = Errors::default();
-    let spec = Path::Root.field("spec");
+    let spec = Path::SPEC;
     for claim in claims.iter().filter(|claim| view.get(claim.as_bytes()).is_some()).take(Errors::MOST) {
         let (what, value) = claim.strip_prefix(ROOT).and_then(|rest| rest.split_once('/')).unwrap_or_default();
         match what {

@@ -9,10 +9,7 @@ use http::{HeaderMap, HeaderName, Method, header, request::Parts};
 
 use crate::{
     error::Result,
-    request::{
-        negotiation,
-        query::Query,
-    },
+    request::{negotiation, query::Query},
 };
 
 /// The headers that this server splits into words. Their readers can rely on ASCII.

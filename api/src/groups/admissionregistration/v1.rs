@@ -22,6 +22,6 @@ use apimachinery::{
 fn check_not_static(object: &Object, errors: &mut Errors) {
     if object.name().ends_with(".static.k8s.io") {
         let detail = "names ending with \".static.k8s.io\" are reserved for static manifests";
-        errors.invalid(&Path::Root.field("metadata").field("name"), object.name(), detail);
+        errors.invalid(&Path::METADATA.field("name"), object.name(), detail);
     }
 }

@@ -32,7 +32,7 @@ fn stub_der(request: &Object) -> Vec<u8> {
 pub(super) fn check_stub(request: &Object) -> Errors {
     let mut errors = Errors::new();
     if let Some(problem) = stub_problem(&stub_der(request)) {
-        errors.invalid(&Path::Root.field("spec").field("stubPKCS10Request"), OMITTED, problem);
+        errors.invalid(&Path::SPEC.field("stubPKCS10Request"), OMITTED, problem);
     }
     errors
 }
@@ -52,7 +52,7 @@ fn stub_problem(der: &[u8]) -> Option<&'static str> {
 
 /// An issued certificate fits the request and the times in the status. `now` is in seconds since the epoch.
 pub(super) fn check_issued(request: &Object, now: i64) -> Errors {
-    let (mut errors, status) = (Errors::new(), Path::Root.field("status"));
+    let (mut errors, status) = (Errors::new(), Path::STATUS);
     match PodCertificateRequest::like(request).status().certificate_chain().len() {
         0 => {}
         1..=CHAIN_MAX => {

@@ -47,7 +47,7 @@ fn check_release(service: &Object, old: &Object) -> Errors {
     ] {
         if policy != "SingleStack" && (before.len(), now.len()) == (2, 1) {
             let detail = format!("must be 'SingleStack' to release the secondary {what}");
-            errors.invalid(&Path::Root.field("spec").field("ipFamilyPolicy"), policy, detail);
+            errors.invalid(&Path::SPEC.field("ipFamilyPolicy"), policy, detail);
         }
     }
     errors
@@ -68,7 +68,7 @@ pub(super) fn fill(service: &mut Object, old: Option<&Object>, ranges: &[Cidr]) 
     }
     let mut errors = old.map(|old| check_release(service, old)).unwrap_or_default();
     if families.len() > 1 && policy_of(service) == "SingleStack" {
-        errors.invalid(&Path::Root.field("spec").field("ipFamilyPolicy"), "SingleStack", TWO_FAMILIES);
+        errors.invalid(&Path::SPEC.field("ipFamilyPolicy"), "SingleStack", TWO_FAMILIES);
     }
     if families.is_empty() {
         families.push(ranges.first().map_or("IPv4", name).to_owned());
@@ -122,7 +122,7 @@ pub(super) fn choose(service: &Object, old: Option<&Object>, ranges: &[Cidr]) ->
 /// What is wrong with the families that were asked for, given the ranges there are for the Service.
 fn check(service: &Object, asked: &[&str], addresses: usize, chosen: &[Cidr]) -> Errors {
     let mut errors = Errors::default();
-    let spec = Path::Root.field("spec");
+    let spec = Path::SPEC;
     let policy_path = spec.field("ipFamilyPolicy");
     match policy_of(service) {
         "" | "SingleStack" if asked.len() > 1 => {

@@ -42,7 +42,7 @@ pub(in crate::admission) fn admit(change: &Change<'_>, object: &Object) -> Resul
     }
     let known = ServiceCIDR::like(change.old).spec().cidrs().len();
     let mut errors = Errors::default();
-    let spec = Path::Root.field("spec");
+    let spec = Path::SPEC;
     let list = spec.field("cidrs");
     for (index, text) in ServiceCIDR::like(object).spec().cidrs().iter().enumerate().skip(known) {
         let added = text.parse().ok().filter(|range| !change.config.service_cidrs.contains(range));

@@ -159,7 +159,7 @@ fn replicas(wanted: &Object, expected: &Expected<'_>) -> Result<Option<i64>> {
 
 fn negative(wanted: &Object, replicas: i64, expected: &Expected<'_>) -> Error {
     let mut errors = Errors::default();
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     errors.invalid(&path.field("replicas"), replicas, "must be greater than or equal to 0");
     let kind = Grouped::new(expected.group, expected.kind);
     Status::invalid(kind, wanted.name(), &errors).into()

@@ -91,7 +91,7 @@ pub(super) async fn create(context: &RequestContext, body: Body) -> Result<Respo
 
 fn check(request: &Object, seconds: i64) -> Result<()> {
     let mut errors = Errors::default();
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     if seconds < SHORTEST {
         errors.invalid(&path.field("expirationSeconds"), seconds, "may not specify a duration less than 10 minutes");
     } else if seconds > LONGEST {
@@ -115,7 +115,7 @@ fn check_own(field: &str, given: &str, own: &str) -> Result<()> {
     }
     let mut errors = Errors::default();
     let detail = format!("must match the service account {field} if specified");
-    errors.invalid(&Path::Root.field("metadata").field(field), given, detail);
+    errors.invalid(&Path::METADATA.field(field), given, detail);
     let kind = api::status::Grouped::new("authentication.k8s.io", "TokenRequest");
     Err(Status::invalid(kind, own, &errors).into())
 }

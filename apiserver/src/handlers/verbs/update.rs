@@ -57,7 +57,7 @@ pub(super) fn check_revision(context: &RequestContext, revision: Option<i64>) ->
     }
 
     let mut errors = Errors::default();
-    let path = Path::Root.field("metadata");
+    let path = Path::METADATA;
     errors.invalid(&path.field("resourceVersion"), Value::text("0x0"), "must be specified for an update");
     Err(Status::invalid(context.resource.kind.grouped_kind(), context.name(), &errors).into())
 }

@@ -54,7 +54,7 @@ fn row(binding: &Object, now: Timestamp) -> Row {
 /// Checks the policy's name, the parameters and what is matched.
 pub(super) fn check(binding: &Object, errors: &mut Errors) {
     let spec = ValidatingAdmissionPolicyBinding::like(binding).spec();
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     errors.check_required(&path.field("policyName"), spec.policy_name(), names::dns1123_subdomain);
     if let Some(reference) = spec.param_ref().present() {
         check_parameters(reference, &path.field("paramRef"), errors);
@@ -67,7 +67,7 @@ pub(super) fn check(binding: &Object, errors: &mut Errors) {
 fn check_parameters(reference: ParamRef<'_>, path: &Path<'_>, errors: &mut Errors) {
     let name = reference.name();
     let selector = reference.selector().as_node();
-    errors.invalid_each(&path.field("name"), name, names::path_segment(name));
+    errors.check(&path.field("name"), name, names::path_segment);
     selector::check_object(selector, &path.field("selector"), errors);
     match (name.is_empty(), selector.is_some()) {
         (false, true) => {

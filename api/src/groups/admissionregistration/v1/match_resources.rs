@@ -49,7 +49,7 @@ pub(super) fn check(resources: MatchResources<'_>, path: &Path<'_>, errors: &mut
             let resource_names = rule.resource_names();
             for (index, name) in resource_names.iter().enumerate() {
                 let path = path.field("resourceNames");
-                errors.invalid_each(&path.index(index), name, names::path_segment(name));
+                errors.check(&path.index(index), name, names::path_segment);
                 if resource_names.iter().take(index).any(|before| before == name) {
                     errors.duplicate(&path.index(index), name);
                 }
@@ -144,7 +144,7 @@ pub(super) fn check_conditions(
             errors.required(&path.field("name"), "");
             continue;
         }
-        errors.invalid_each(&path.field("name"), name, names::qualified_name(name));
+        errors.check(&path.field("name"), name, names::qualified_name);
         if conditions.iter().take(index).any(|before| before.name() == name) {
             errors.duplicate(&path.field("name"), name);
         }

@@ -45,7 +45,7 @@ fn row(object: &Object, now: Timestamp) -> Row {
 fn check(object: &Object, errors: &mut Errors) {
     let spec = MutatingAdmissionPolicy::of(object).spec();
     let compiler = policy::check(object, errors);
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     match_resources::check_mutable(spec.match_constraints(), &path.field("matchConstraints"), errors);
     let mutations = spec.mutations();
     if mutations.is_empty() {

@@ -22,7 +22,7 @@ pub static KIND: Kind = Kind {
 
 fn check(object: &Object, errors: &mut Errors) {
     binding::check(object, errors);
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     let resources = MutatingAdmissionPolicyBinding::of(object).spec().match_resources();
     match_resources::check_mutable(resources, &path.field("matchResources"), errors);
 }

@@ -51,7 +51,7 @@ fn row(object: &Object, now: Timestamp) -> Row {
 fn check(object: &Object, errors: &mut Errors) {
     let spec = ValidatingAdmissionPolicy::of(object).spec();
     let compiler = policy::check(object, errors);
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     let validations = spec.validations();
     let annotations = spec.audit_annotations();
     if validations.is_empty() && annotations.is_empty() {
@@ -106,7 +106,7 @@ fn check_annotation(
         errors.invalid(&path.field("key"), key, "requires metadata.name be non-empty");
     } else {
         let whole = format!("{policy}/{key}");
-        errors.invalid_each(&path.field("key"), &whole, names::qualified_name(&whole));
+        errors.check(&path.field("key"), &whole, names::qualified_name);
     }
     let expression = annotation.value_expression().trim();
     if expression.is_empty() {
@@ -120,12 +120,10 @@ fn check_annotation(
 }
 
 fn check_status(object: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("status");
-    let path = path.field("typeChecking");
+    let path = Path::STATUS.field("typeChecking");
     let path = path.field("expressionWarnings");
     let warnings = ValidatingAdmissionPolicy::of(object).status().type_checking().expression_warnings();
-    for (index, warning) in warnings.iter().enumerate() {
-        let path = path.index(index);
+    for (path, warning) in path.items(warnings.iter()) {
         errors.check_not_empty(&path.field("warning"), warning.warning());
         errors.check_required(&path.field("fieldRef"), warning.field_ref().trim(), field_ref_problems);
     }

@@ -25,8 +25,7 @@ pub static KIND: Kind = Kind {
 fn check(object: &Object, errors: &mut Errors) {
     let spec = ValidatingAdmissionPolicyBinding::of(object).spec();
     binding::check(object, errors);
-    let path = Path::Root.field("spec");
-    let path = path.field("validationActions");
+    let path = Path::SPEC.field("validationActions");
     let actions = spec.validation_actions().to_vec();
     for (index, action) in actions.iter().enumerate() {
         errors.check_one_of(&path.index(index), *action, &ACTIONS);

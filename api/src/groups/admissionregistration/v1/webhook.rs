@@ -116,7 +116,7 @@ fn check_reviews(webhook: MutatingWebhook<'_>, path: &Path<'_>, errors: &mut Err
             errors.invalid(&path.index(index), *version, "duplicate version");
             continue;
         }
-        errors.invalid_each(&path.index(index), version, names::dns1035_label(version));
+        errors.check(&path.index(index), version, names::dns1035_label);
     }
     if !versions.iter().any(|version| REVIEWS.contains(version)) {
         let value = webhook.admission_review_versions().shown();

@@ -52,8 +52,7 @@ pub static KIND: Kind = Kind {
     },
     check,
     check_status_update: |new, _, errors| {
-        let path = Path::Root.field("status");
-        let path = path.field("conditions");
+        let path = Path::STATUS.field("conditions");
         for (index, condition) in APIService::of(new).status().conditions().iter().enumerate() {
             errors.check_one_of(&path.index(index).field("status"), condition.status(), &["True", "False", "Unknown"]);
         }
@@ -111,9 +110,9 @@ fn check(service: &Object, errors: &mut Errors) {
             errors.required(&path.field("group"), detail);
         }
     } else {
-        errors.invalid_each(&path.field("group"), group, names::dns1123_subdomain(group));
+        errors.check(&path.field("group"), group, names::dns1123_subdomain);
     }
-    errors.invalid_each(&path.field("version"), version, names::dns1035_label(version));
+    errors.check(&path.field("version"), version, names::dns1035_label);
     for (field, priority, max) in [
         ("groupPriorityMinimum", spec.group_priority_minimum(), GROUP_PRIORITY_MAX),
         ("versionPriority", spec.version_priority(), VERSION_PRIORITY_MAX),

@@ -106,7 +106,7 @@ fn row(set: &Object, now: Timestamp) -> Row {
 }
 
 fn check(set: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     let spec = DaemonSet::of(set).spec();
     let selector = spec.selector().as_node();
     let before = errors.len();

@@ -67,7 +67,7 @@ fn defaults(deployment: &mut Struct) {
 
 fn check(deployment: &Object, errors: &mut Errors) {
     let spec = Deployment::of(deployment).spec();
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     check_not_negative(spec.replicas(), &path.field("replicas"), errors);
     workload::check_pods(deployment, errors);
     check_strategy(spec.strategy(), &path.field("strategy"), errors);
@@ -101,7 +101,7 @@ fn check_rolling(rolling: RollingUpdateDeployment<'_>, path: &Path<'_>, errors: 
     for (field, value) in [("maxUnavailable", rolling.max_unavailable()), ("maxSurge", rolling.max_surge())] {
         let path = path.field(field);
         match value.as_str() {
-            Some(percent) => errors.invalid_each(&path, percent, names::percent(percent)),
+            Some(percent) => errors.check(&path, percent, names::percent),
             None => check_not_negative(value.as_i64(), &path, errors),
         }
     }

@@ -56,7 +56,7 @@ fn defaults(set: &mut Struct) {
 
 fn check(set: &Object, errors: &mut Errors) {
     let spec = ReplicaSet::of(set).spec();
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     check_not_negative(spec.replicas(), &path.field("replicas"), errors);
     check_not_negative(spec.min_ready_seconds(), &path.field("minReadySeconds"), errors);
     workload::check_pods(set, errors);

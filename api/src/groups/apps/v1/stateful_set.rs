@@ -68,7 +68,7 @@ pub static KIND: Kind = Kind {
 fn warnings(set: &Object, warnings: &mut Warnings) {
     let spec = StatefulSet::of(set).spec();
     pod_template::warnings(set, warnings);
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     for (index, claim) in spec.volume_claim_templates().iter().enumerate() {
         let path = path.field("volumeClaimTemplates");
         persistent_volume_claim::spec_warnings(claim.spec(), &path.index(index).field("spec"), warnings);
@@ -110,7 +110,7 @@ fn row(set: &Object, now: Timestamp) -> Row {
 }
 
 fn check(set: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     let spec = StatefulSet::of(set).spec();
     let policy = spec.pod_management_policy();
     match policy {
@@ -162,8 +162,7 @@ fn template_with_claims(spec: StatefulSetSpec<'_>) -> Option<Struct> {
 
 /// Claims never change, so only new ones are checked.
 fn check_create(set: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("spec");
-    let path = path.field("volumeClaimTemplates");
+    let path = Path::SPEC.field("volumeClaimTemplates");
     for (index, claim) in StatefulSet::of(set).spec().volume_claim_templates().iter().enumerate() {
         persistent_volume_claim::check_spec(claim.spec(), &path.index(index).field("spec"), errors);
     }
@@ -219,7 +218,7 @@ fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
         let [all @ .., last] = &mutable;
         let detail =
             format!("updates to statefulset spec for fields other than {} and {last} are forbidden", all.join(", "));
-        errors.forbidden(&Path::Root.field("spec"), detail);
+        errors.forbidden(&Path::SPEC, detail);
     }
 }
 
@@ -240,7 +239,7 @@ fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
     workload::check_counts(&others, errors);
     workload::check_parts(&parts, status.replicas(), errors);
     if status.available_replicas() > status.ready_replicas() {
-        let path = Path::Root.field("status");
+        let path = Path::STATUS;
         let detail = "cannot be greater than status.readyReplicas";
         errors.invalid(&path.field("availableReplicas"), status.available_replicas(), detail);
     }

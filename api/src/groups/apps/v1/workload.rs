@@ -32,7 +32,7 @@ pub(crate) fn select_by_template(object: &mut Struct) {
 
 /// Checks `selector` and `template` of a Deployment or a ReplicaSet.
 pub(super) fn check_pods(object: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     let spec = Deployment::like(object).spec();
     let unreadable = "invalid label selector";
     let selector = check_selector(spec.selector().as_node(), "deployment", unreadable, &path.field("selector"), errors);
@@ -70,14 +70,14 @@ pub(super) fn check_selector(
 
 /// The selector never changes.
 pub(super) fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     let [new, old] = [new, old].map(|object| Deployment::like(object).spec().selector().as_node());
     crate::meta::check_immutable(new, old, &path.field("selector"), errors);
 }
 
 /// Counts in a status are never negative.
 pub(crate) fn check_counts(counts: &[(&str, i64)], errors: &mut Errors) {
-    let path = Path::Root.field("status");
+    let path = Path::STATUS;
     for &(field, count) in counts {
         check_not_negative(count, &path.field(field), errors);
     }
@@ -85,7 +85,7 @@ pub(crate) fn check_counts(counts: &[(&str, i64)], errors: &mut Errors) {
 
 /// No part of the pods in a status is greater than all of them.
 pub(crate) fn check_parts(parts: &[(&str, i64)], total: i64, errors: &mut Errors) {
-    let path = Path::Root.field("status");
+    let path = Path::STATUS;
     for &(field, part) in parts {
         if part > total {
             errors.invalid(&path.field(field), part, "cannot be greater than status.replicas");
@@ -97,7 +97,7 @@ pub(crate) fn check_parts(parts: &[(&str, i64)], total: i64, errors: &mut Errors
 pub(crate) fn check_available(object: &Object, errors: &mut Errors) {
     let status = Deployment::like(object).status();
     if status.available_replicas() > status.ready_replicas() {
-        let path = Path::Root.field("status");
+        let path = Path::STATUS;
         let detail = "cannot be greater than readyReplicas";
         errors.invalid(&path.field("availableReplicas"), status.available_replicas(), detail);
     }
@@ -107,7 +107,7 @@ pub(crate) fn check_available(object: &Object, errors: &mut Errors) {
 pub(super) fn check_collisions(new: &Object, old: &Object, errors: &mut Errors) {
     let collisions = |object: &Object| Deployment::like(object).status().collision_count();
     if collisions(old).is_some() && collisions(new) < collisions(old) {
-        let path = Path::Root.field("status");
+        let path = Path::STATUS;
         errors.invalid(&path.field("collisionCount"), collisions(new).unwrap_or(0), "cannot be decremented");
     }
 }
@@ -125,7 +125,7 @@ pub(super) fn is_nothing(value: Any<'_>) -> bool {
 /// Checks a count or a share of pods.
 pub(crate) fn check_count_or_percent(value: Any<'_>, path: &Path<'_>, errors: &mut Errors) {
     match value.as_str() {
-        Some(text) => errors.invalid_each(path, text, names::percent(text)),
+        Some(text) => errors.check(path, text, names::percent),
         None => check_not_negative(value.as_i64(), path, errors),
     }
     if percent(value).is_some_and(|percent| percent > 100) {

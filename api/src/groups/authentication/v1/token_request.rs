@@ -31,8 +31,7 @@ pub static KIND: Kind = Kind {
 };
 
 fn check(request: &apimachinery::Object, errors: &mut Errors) {
-    let path = Path::Root.field("spec");
-    let path = path.field("expirationSeconds");
+    let path = Path::SPEC.field("expirationSeconds");
     let seconds = TokenRequest::of(request).spec().expiration_seconds().unwrap_or(SECONDS_DEFAULT);
     if seconds < SECONDS_MIN {
         errors.invalid(&path, seconds, "may not specify a duration less than 10 minutes");

@@ -30,7 +30,7 @@ pub(super) fn check_local(review: &Object, errors: &mut Errors) {
     let spec = SubjectAccessReview::like(review).spec();
     check_spec(spec, true, errors);
     check_metadata(review, "must be empty except for namespace", errors);
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     if let Some(resource) = spec.resource_attributes().present() {
         let namespace = resource.namespace();
         if namespace != review.namespace() {
@@ -45,7 +45,7 @@ pub(super) fn check_local(review: &Object, errors: &mut Errors) {
 }
 
 fn check_spec(spec: SubjectAccessReviewSpec<'_>, with_subject: bool, errors: &mut Errors) {
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     let resource = spec.resource_attributes();
     let url = spec.non_resource_attributes().as_node();
     if resource.is_set() && url.is_some() {
@@ -110,7 +110,7 @@ fn check_selector(
 fn check_metadata(review: &Object, detail: &str, errors: &mut Errors) {
     let metadata = view::metadata(review);
     if metadata.members().any(|(field, _)| !matches!(field, "managedFields" | "namespace" | "selfLink")) {
-        errors.invalid(&Path::Root.field("metadata"), metadata.shown(), detail);
+        errors.invalid(&Path::METADATA, metadata.shown(), detail);
     }
 }
 

@@ -129,7 +129,7 @@ pub(in crate::groups::autoscaling) fn row(autoscaler: &Object, now: Timestamp) -
 fn check_status_update(new: &Object, _: &Object, errors: &mut Errors) {
     // Version 1 is checked by this too.
     let status = HorizontalPodAutoscaler::like(new).status();
-    let path = Path::Root.field("status");
+    let path = Path::STATUS;
     for (field, count) in
         [("currentReplicas", status.current_replicas()), ("desiredReplicas", status.desired_replicas())]
     {

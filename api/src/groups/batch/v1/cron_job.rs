@@ -54,7 +54,7 @@ pub static KIND: Kind = Kind {
     check,
     host_names: pod_template::HOST_NAMES,
     warnings: |cron_job, warnings| {
-        let path = Path::Root.field("spec");
+        let path = Path::SPEC;
         let spec = CronJob::of(cron_job).spec().job_template().spec();
         job::spec_warnings(spec, &path.field("jobTemplate").field("spec"), warnings);
     },
@@ -102,7 +102,7 @@ fn row(cron_job: &Object, now: Timestamp) -> Row {
 }
 
 fn check(cron_job: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     let spec = CronJob::of(cron_job).spec();
     check_schedule(spec, &path.field("schedule"), errors);
     check_not_negative(spec.starting_deadline_seconds(), &path.field("startingDeadlineSeconds"), errors);
@@ -119,7 +119,7 @@ fn check(cron_job: &Object, errors: &mut Errors) {
         check_not_negative(limit, &path.field(field), errors);
     }
     if cron_job.name().len() > NAME_MAX {
-        let path = Path::Root.field("metadata");
+        let path = Path::METADATA;
         errors.invalid(&path.field("name"), cron_job.name(), format!("must be no more than {NAME_MAX} characters"));
     }
 }

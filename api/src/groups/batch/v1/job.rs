@@ -69,7 +69,7 @@ pub static KIND: Kind = Kind {
     check_update: update::check,
     check_status_update: status::check_update,
     host_names: pod_template::HOST_NAMES,
-    warnings: |job, warnings| spec_warnings(Job::of(job).spec(), &Path::Root.field("spec"), warnings),
+    warnings: |job, warnings| spec_warnings(Job::of(job).spec(), &Path::SPEC, warnings),
     ..Kind::BASE
 };
 

@@ -119,7 +119,7 @@ fn keep_spec(new: &mut Object, old: &Object) {
 
 fn check(request: &Object, errors: &mut Errors) {
     let spec = CertificateSigningRequest::of(request).spec();
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     check_request(request, &path.field("request"), errors);
     let (list, usages) = (path.field("usages"), spec.usages());
     if usages.is_empty() {
@@ -174,8 +174,7 @@ fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
     conditions::check_decisions(new, old, errors);
     let now = CertificateSigningRequest::of(new).status().certificate();
     let before = CertificateSigningRequest::of(old).status().certificate();
-    let path = Path::Root.field("status");
-    let path = path.field("certificate");
+    let path = Path::STATUS.field("certificate");
     if !before.is_empty() && now != before {
         errors.forbidden(&path, "updates may not modify existing certificate content");
     } else if !now.is_empty() && !is_chain(now) {

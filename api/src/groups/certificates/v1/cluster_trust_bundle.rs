@@ -38,7 +38,7 @@ pub static KIND: Kind = Kind {
     check,
     check_update: |new, old, errors| {
         let [new, old] = [new, old].map(|bundle| ClusterTrustBundle::of(bundle).spec().signer_name());
-        immutable::check_text(new, old, &Path::Root.field("spec").field("signerName"), errors);
+        immutable::check_text(new, old, &Path::SPEC.field("signerName"), errors);
     },
     ..Kind::BASE
 };

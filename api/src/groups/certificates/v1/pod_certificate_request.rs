@@ -105,7 +105,7 @@ pub(crate) fn check_user_annotations<'a>(annotations: impl Into<Any<'a>>, path: 
 
 fn check_create(request: &Object, errors: &mut Errors) {
     let spec = PodCertificateRequest::of(request).spec();
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     let signer = spec.signer_name();
     signer_name::check(signer, &path.field("signerName"), errors);
     let annotations = spec.unverified_user_annotations();
@@ -115,7 +115,7 @@ fn check_create(request: &Object, errors: &mut Errors) {
         ("serviceAccountName", spec.service_account_name()),
         ("nodeName", spec.node_name()),
     ] {
-        errors.invalid_each(&path.field(field), name, names::dns1123_subdomain(name));
+        errors.check(&path.field(field), name, names::dns1123_subdomain);
     }
     for (field, uid) in
         [("podUID", spec.pod_uid()), ("serviceAccountUID", spec.service_account_uid()), ("nodeUID", spec.node_uid())]
@@ -144,7 +144,7 @@ fn check_create(request: &Object, errors: &mut Errors) {
 }
 
 fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("status");
+    let path = Path::STATUS;
     let status = PodCertificateRequest::of(new).status();
     if answer(old).is_some() {
         check_immutable(status.as_node(), PodCertificateRequest::of(old).status().as_node(), &path, errors);

@@ -19,7 +19,7 @@ pub(crate) fn check(name: &str, path: &Path<'_>, errors: &mut Errors) {
         errors.invalid(path, name, "must be a fully qualified domain and path of the form 'example.com/signer-name'");
         return;
     };
-    errors.invalid_each(path, domain, names::dns1123_subdomain(domain));
+    errors.check(path, domain, names::dns1123_subdomain);
     errors.check_length(path, domain.split('.').map(str::len).max().unwrap_or(0), LABEL_MAX);
     if !domain.contains('.') {
         errors.invalid(path, domain, "should be a domain with at least two segments separated by dots");

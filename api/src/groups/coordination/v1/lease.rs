@@ -43,7 +43,7 @@ fn row(lease: &Object, now: Timestamp) -> Row {
 
 fn check(lease: &Object, errors: &mut Errors) {
     let spec = Lease::of(lease).spec();
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     if let Some(seconds) = spec.lease_duration_seconds()
         && seconds <= 0
     {

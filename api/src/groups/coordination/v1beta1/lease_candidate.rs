@@ -51,7 +51,7 @@ fn row(candidate: &Object, now: Timestamp) -> Row {
 
 fn check(candidate: &Object, errors: &mut Errors) {
     let spec = LeaseCandidate::of(candidate).spec();
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     errors.check_not_empty(&path.field("leaseName"), spec.lease_name());
     errors.check_not_empty(&path.field("binaryVersion"), spec.binary_version());
     errors.check_not_empty(&path.field("strategy"), spec.strategy());
@@ -67,7 +67,7 @@ fn check(candidate: &Object, errors: &mut Errors) {
 
 fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
     let [new, old] = [new, old].map(|candidate| LeaseCandidate::of(candidate).spec().lease_name());
-    immutable::check_text(new, old, &Path::Root.field("spec").field("leaseName"), errors);
+    immutable::check_text(new, old, &Path::SPEC.field("leaseName"), errors);
 }
 
 #[cfg(test)]

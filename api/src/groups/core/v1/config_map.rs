@@ -47,7 +47,7 @@ fn check(object: &Object, errors: &mut Errors) {
     for (field, key, text) in maps(object) {
         let path = root.field(field);
         let path = path.key(key);
-        errors.invalid_each(&path, key, names::config_map_key(key));
+        errors.check(&path, key, names::config_map_key);
         if field == "data" && binary.contains_key(key) {
             errors.invalid(&path, key, "duplicate of key present in binaryData");
         }

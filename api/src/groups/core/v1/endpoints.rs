@@ -105,7 +105,7 @@ fn check(endpoints: &Object, errors: &mut Errors) {
 fn check_address(address: EndpointAddress<'_>, path: &Path<'_>, errors: &mut Errors) {
     let (ip, host) = (address.ip(), address.hostname());
     let is_ip = ip.parse::<std::net::IpAddr>().is_ok();
-    errors.invalid_each(&path.field("ip"), ip, names::ip(ip));
+    errors.check(&path.field("ip"), ip, names::ip);
     errors.check_unless_empty(&path.field("hostname"), host, names::dns1123_label);
     errors.check_if_set(&path.field("nodeName"), address.node_name(), names::dns1123_subdomain);
     // Kubernetes says once more that it is none.
@@ -118,7 +118,7 @@ fn check_port(port: EndpointPort<'_>, is_named: bool, path: &Path<'_>, errors: &
     if name.is_empty() && is_named {
         errors.required(&path.field("name"), "");
     } else if !name.is_empty() {
-        errors.invalid_each(&path.field("name"), name, names::dns1123_label(name));
+        errors.check(&path.field("name"), name, names::dns1123_label);
     }
     errors.check_port(&path.field("port"), number);
     check_choice(port.protocol(), &["SCTP", "TCP", "UDP"], &path.field("protocol"), errors);

@@ -114,7 +114,7 @@ pub(crate) fn check_as(event: &Object, reporter: &str, errors: &mut Errors) {
     }
     let controller = event.reporting_component();
     errors.check_not_empty(&root.field(reporter), controller);
-    errors.invalid_each(&root.field(reporter), controller, names::qualified_name(controller));
+    errors.check(&root.field(reporter), controller, names::qualified_name);
     for (field, text) in
         [("reportingInstance", event.reporting_instance()), ("action", event.action()), ("reason", event.reason())]
     {

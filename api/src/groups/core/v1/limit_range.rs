@@ -60,11 +60,9 @@ fn fill(from: Option<Map>, to: &mut Place<'_>) {
 }
 
 fn check(limits: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("spec");
-    let path = path.field("limits");
+    let path = Path::SPEC.field("limits");
     let mut seen: Vec<&str> = Vec::new();
-    for (index, item) in LimitRange::of(limits).spec().limits().iter().enumerate() {
-        let path = path.index(index);
+    for (path, item) in path.items(LimitRange::of(limits).spec().limits().iter()) {
         let kind = item.type_();
         check_type(kind, &path.field("type"), errors);
         if seen.contains(&kind) {

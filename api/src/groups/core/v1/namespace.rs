@@ -88,16 +88,15 @@ fn on_update(new: &mut Object, old: &Object) {
 }
 
 fn check(namespace: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("spec");
-    let path = path.field("finalizers");
+    let path = Path::SPEC.field("finalizers");
     for finalizer in Namespace::of(namespace).spec().finalizers() {
-        errors.invalid_each(&path, finalizer, names::qualified_name(finalizer));
+        errors.check(&path, finalizer, names::qualified_name);
         check_distinct(finalizer, &path, errors);
     }
 }
 
 fn check_status_update(new: &Object, _: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("status");
+    let path = Path::STATUS;
     let (phase, deleting) = (Namespace::of(new).status().phase(), new.is_deleting());
     if !deleting && phase != "Active" {
         errors.invalid(&path.field("Phase"), phase, "may only be 'Active' if `deletionTimestamp` is empty");

@@ -71,7 +71,7 @@ pub static KIND: Kind = Kind {
 
 fn warnings(node: &Object, warnings: &mut Warnings) {
     let spec = Node::of(node).spec();
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     if spec.config_source().is_set() {
         warnings.at(&path.field("configSource"), "the feature is removed");
     }
@@ -165,13 +165,12 @@ fn roles(node: &Object) -> String {
 fn check(node: &Object, errors: &mut Errors) {
     let spec = Node::of(node).spec();
     // Kubernetes spells the path like this.
-    check_taints(spec.taints(), &Path::Root.field("metadata").field("taints"), errors);
+    check_taints(spec.taints(), &Path::METADATA.field("taints"), errors);
     check_annotations(node, errors);
     check_resources(node, errors);
     check_addresses(node, errors);
     check_declared_features(node, errors);
-    let path = Path::Root.field("spec");
-    let path = path.field("podCIDRs");
+    let path = Path::SPEC.field("podCIDRs");
     let ranges = spec.pod_cidrs().to_vec();
     errors.check_each(&path, ranges.iter().copied(), names::cidr);
     let is_pair = || ranges.len() == 2 && ranges[0].contains(':') != ranges[1].contains(':');
@@ -182,7 +181,7 @@ fn check(node: &Object, errors: &mut Errors) {
 }
 
 fn check_annotations(node: &Object, errors: &mut Errors) {
-    let metadata = Path::Root.field("metadata");
+    let metadata = Path::METADATA;
     let path = metadata.field("annotations");
     if let Some(value) = node.annotation(TAINTS).filter(|value| !value.is_empty()) {
         match decode_annotation(NodeSpec::TYPE, "taints", value) {
@@ -200,7 +199,7 @@ fn check_addresses(node: &Object, errors: &mut Errors) {
     let mut seen = HashSet::new();
     for address in Node::of(node).status().addresses() {
         if !seen.insert((address.type_(), address.address())) {
-            errors.duplicate(&Path::Root.field("status").field("addresses"), address.shown());
+            errors.duplicate(&Path::STATUS.field("addresses"), address.shown());
         }
     }
 }
@@ -208,7 +207,7 @@ fn check_addresses(node: &Object, errors: &mut Errors) {
 /// Checks what the node has, and what of it pods can have.
 fn check_resources(node: &Object, errors: &mut Errors) {
     let status = Node::of(node).status();
-    let path = Path::Root.field("status");
+    let path = Path::STATUS;
     for (list, amounts) in [("capacity", status.capacity()), ("allocatable", status.allocatable())] {
         for (name, amount) in amounts.iter() {
             check_amount(name, amount, &path.field(list).field(name), errors);
@@ -223,7 +222,7 @@ fn check_declared_features(node: &Object, errors: &mut Errors) {
     let is_segment = |segment: &str| {
         segment.starts_with(char::is_alphabetic) && segment.bytes().all(|byte| byte.is_ascii_alphanumeric())
     };
-    let status = Path::Root.field("status");
+    let status = Path::STATUS;
     let list = status.field("declaredFeatures");
 
     let mut previous = None;
@@ -242,10 +241,9 @@ fn check_declared_features(node: &Object, errors: &mut Errors) {
 
 fn check_taints(taints: List<'_, Taint<'_>>, path: &Path<'_>, errors: &mut Errors) {
     let mut seen: Vec<(&str, &str)> = Vec::new();
-    for (index, taint) in taints.iter().enumerate() {
-        let path = path.index(index);
+    for (path, taint) in path.items(taints.iter()) {
         let (key, value, effect) = (taint.key(), taint.value(), taint.effect());
-        errors.invalid_each(&path.field("key"), key, names::qualified_name(key));
+        errors.check(&path.field("key"), key, names::qualified_name);
         let problems = names::label_value(value);
         if !problems.is_empty() {
             errors.invalid(&path.field("value"), value, problems.join(";"));
@@ -263,7 +261,7 @@ fn check_taints(taints: List<'_, Taint<'_>>, path: &Path<'_>, errors: &mut Error
 fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
     let new = Node::of(new).spec();
     let old = Node::of(old).spec();
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     if old.pod_cidrs().is_set() && new.pod_cidrs() != old.pod_cidrs() {
         let detail = "node updates may not change podCIDR except from \"\" to valid";
         errors.forbidden(&path.field("podCIDRs"), detail);

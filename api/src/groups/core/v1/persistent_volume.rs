@@ -74,9 +74,9 @@ fn defaults(volume: &mut Struct) {
 fn warnings(volume: &Object, warnings: &mut Warnings) {
     const OLD_ANNOTATIONS: [(&str, &str); 2] =
         [OLD_CLASS, (MOUNT_OPTIONS, "deprecated since v1.31; use \"mountOptions\" attribute instead")];
-    warnings.annotations(volume.annotations(), &OLD_ANNOTATIONS, &Path::Root.field("metadata"));
+    warnings.annotations(volume.annotations(), &OLD_ANNOTATIONS, &Path::METADATA);
     let Some(spec) = PersistentVolume::of(volume).spec().present() else { return };
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     if spec.persistent_volume_reclaim_policy() == "Recycle" {
         let why = "The Recycle reclaim policy is deprecated. Instead, the recommended approach is to use dynamic provisioning.";
         warnings.at(&path.field("persistentVolumeReclaimPolicy"), why);
@@ -141,7 +141,7 @@ fn sources(spec: PersistentVolumeSpec<'_>) -> impl Iterator<Item = (&str, Any<'_
 }
 
 fn check(volume: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     let spec = PersistentVolume::of(volume).spec();
     if spec.access_modes().is_empty() {
         errors.required(&path.field("accessModes"), "");
@@ -165,7 +165,7 @@ fn check(volume: &Object, errors: &mut Errors) {
         && sources(spec).any(|(name, _)| WITHOUT_MOUNT_OPTIONS.contains(&name))
     {
         let detail = "may not specify mount options for this volume type; use spec.mountOptions";
-        errors.forbidden(&Path::Root.field("metadata").field("annotations").field(MOUNT_OPTIONS), detail);
+        errors.forbidden(&Path::METADATA.field("annotations").field(MOUNT_OPTIONS), detail);
     }
     check_class(spec.storage_class_name(), &path.field("storageClassName"), errors);
     errors.check_one_of(&path.field("volumeMode"), spec.volume_mode(), &["Block", "Filesystem"]);
@@ -252,7 +252,7 @@ fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
     if old.csi().is_set() && !old.csi().controller_expand_secret_ref().is_set() {
         PersistentVolume::edit(&mut same).spec().csi().controller_expand_secret_ref().unset();
     }
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     // A restore or a move gives a local volume other data, on another node.
     let is_local = |spec: PersistentVolumeSpec<'_>| spec.csi().driver() == "local.kontiki.io";
     let may_move = is_local(old) && is_local(new) && new.node_affinity().is_set();

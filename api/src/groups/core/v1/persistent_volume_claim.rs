@@ -80,8 +80,8 @@ pub static KIND: Kind = Kind {
 };
 
 fn warnings(claim: &Object, warnings: &mut Warnings) {
-    warnings.annotations(claim.annotations(), &[OLD_CLASS], &Path::Root.field("metadata"));
-    spec_warnings(PersistentVolumeClaim::of(claim).spec(), &Path::Root.field("spec"), warnings);
+    warnings.annotations(claim.annotations(), &[OLD_CLASS], &Path::METADATA);
+    spec_warnings(PersistentVolumeClaim::of(claim).spec(), &Path::SPEC, warnings);
 }
 
 /// Tells what is odd in the specification of a claim.
@@ -174,7 +174,7 @@ pub(super) fn unset_or(text: Option<&str>) -> Cell {
 
 fn check(claim: &Object, errors: &mut Errors) {
     let spec = PersistentVolumeClaim::of(claim).spec();
-    check_spec(spec, &Path::Root.field("spec"), errors);
+    check_spec(spec, &Path::SPEC, errors);
 }
 
 /// Everything wrong with the specification of a claim.
@@ -264,7 +264,7 @@ fn check_source(source: TypedObjectReference<'_>, path: &Path<'_>, errors: &mut 
 fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
     const GUARD: &str =
         "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims";
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     let spec = PersistentVolumeClaim::of(new).spec();
     let old_spec = PersistentVolumeClaim::of(old).spec();
     let mut allowed = new.clone();
@@ -293,7 +293,7 @@ fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
         }
     }
     if !upgraded && new.annotation(CLASS) != old.annotation(CLASS) {
-        let metadata = Path::Root.field("metadata");
+        let metadata = Path::METADATA;
         let value = new.annotation(CLASS).unwrap_or("").to_owned();
         errors.invalid(&metadata.field("annotations").key(CLASS), value, "field is immutable");
     }
@@ -319,8 +319,7 @@ fn check_size(new: PersistentVolumeClaim<'_>, old: PersistentVolumeClaim<'_>, er
         |amounts: Entries<'_, Any<'_>>| amounts.get("storage").and_then(Any::as_quantity).unwrap_or(Quantity::ZERO);
     let requested = size(new.spec().resources().requests());
     if requested < size(old.spec().resources().requests()) && requested <= size(old.status().capacity()) {
-        let path = Path::Root.field("spec");
-        let path = path.field("resources");
+        let path = Path::SPEC.field("resources");
         errors.forbidden(&path.field("requests").field("storage"), "field can not be less than status.capacity");
     }
 }
@@ -331,7 +330,7 @@ fn check_status_update(new: &Object, _: &Object, errors: &mut Errors) {
     if new.spec().access_modes().is_empty() {
         errors.required(&Path::Root.field("Spec").field("accessModes"), "");
     }
-    let path = Path::Root.field("status");
+    let path = Path::STATUS;
     for (name, amount) in entries(status.capacity().as_node()) {
         check_basic_amount(amount, &path.field("capacity").key(name), errors);
     }

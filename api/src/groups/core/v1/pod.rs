@@ -223,12 +223,12 @@ fn on_status_update(new: &mut Object, old: &Object) {
 }
 
 fn check(pod: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     let Some(spec) = Pod::of(pod).spec().present() else {
         errors.required(&path.field("containers"), "");
         return;
     };
-    let metadata = Path::Root.field("metadata");
+    let metadata = Path::METADATA;
     let annotations = Pod::of(pod).metadata().annotations();
     pod_template::check_annotations(annotations, spec, &metadata.field("annotations"), errors);
     pod_spec::check(spec, pod.name(), &path, errors);
@@ -244,7 +244,7 @@ fn check(pod: &Object, errors: &mut Errors) {
 /// A pod begins with no node while gates hold it back, and with nobody looking into it.
 fn check_create(pod: &Object, errors: &mut Errors) {
     let spec = Pod::of(pod).spec();
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     if !spec.ephemeral_containers().is_empty() {
         errors.forbidden(&path.field("ephemeralContainers"), "cannot be set on create");
     }

@@ -85,7 +85,7 @@ pub(crate) fn check(spec: PodSpec<'_>, name: &str, path: &Path<'_>, errors: &mut
     for (index, gate) in spec.readiness_gates().iter().enumerate() {
         let condition = gate.condition_type();
         let path = path.field("readinessGates");
-        errors.invalid_each(&path.index(index).field("conditionType"), condition, names::qualified_name(condition));
+        errors.check(&path.index(index).field("conditionType"), condition, names::qualified_name);
     }
     scheduling::check_gates(spec.scheduling_gates(), &path.field("schedulingGates"), errors);
     let spreading = spec.topology_spread_constraints();
@@ -133,13 +133,12 @@ fn check_hostname_override(spec: PodSpec<'_>, path: &Path<'_>, errors: &mut Erro
         }
     }
     errors.check_length(path, name.len(), HOSTNAME_MAX);
-    errors.invalid_each(path, name, names::dns1123_subdomain(name));
+    errors.check(path, name, names::dns1123_subdomain);
 }
 
 fn check_host_aliases(aliases: List<'_, HostAlias<'_>>, path: &Path<'_>, errors: &mut Errors) {
-    for (index, alias) in aliases.iter().enumerate() {
-        let path = path.index(index);
-        errors.invalid_each(&path.field("ip"), alias.ip(), names::ip(alias.ip()));
+    for (path, alias) in path.items(aliases.iter()) {
+        errors.check(&path.field("ip"), alias.ip(), names::ip);
         errors.check_each(&path.field("hostnames"), alias.hostnames().iter(), names::dns1123_subdomain);
     }
 }
@@ -175,7 +174,7 @@ fn check_dns(spec: PodSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
     }
     for (index, search) in searches.into_iter().enumerate().filter(|(_, search)| *search != ".") {
         let domain = search.strip_suffix('.').unwrap_or(search);
-        errors.invalid_each(&searches_path.index(index), domain, names::search_domain(domain));
+        errors.check(&searches_path.index(index), domain, names::search_domain);
     }
     for (index, option) in config.options().iter().enumerate() {
         if option.name().is_empty() {

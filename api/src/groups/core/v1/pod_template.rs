@@ -133,7 +133,7 @@ pub(crate) fn check_template(template: PodTemplateSpec<'_>, path: &Path<'_>, err
 /// Tells what is odd in the template in the specification of a kind.
 pub(crate) fn warnings(owner: &Object, warnings: &mut Warnings) {
     let template = ReplicationController::like(owner).spec().template();
-    template_warnings(template, &Path::Root.field("spec").field("template"), warnings);
+    template_warnings(template, &Path::SPEC.field("template"), warnings);
 }
 
 /// Tells what is odd in any template.

@@ -84,7 +84,7 @@ fn row(controller: &Object, now: Timestamp) -> Row {
 }
 
 fn check(controller: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     let spec = ReplicationController::of(controller).spec();
     check_not_negative(spec.min_ready_seconds(), &path.field("minReadySeconds"), errors);
     let selector = spec.selector().as_map().filter(|labels| !labels.is_empty());

@@ -104,7 +104,7 @@ fn scope_fits(scope: &str, resource: &str) -> bool {
 
 fn check(quota: &Object, errors: &mut Errors) {
     let spec = ResourceQuota::of(quota).spec();
-    let spec_path = Path::Root.field("spec");
+    let spec_path = Path::SPEC;
     check_list(spec.hard(), &spec_path.field("hard"), errors);
     let hard = || spec.hard().keys().filter(|name| is_standard_for_quota(name));
     let path = spec_path.field("scopes");
@@ -180,14 +180,14 @@ fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
         scopes
     };
     if scopes(new) != scopes(old) {
-        let path = Path::Root.field("spec");
+        let path = Path::SPEC;
         errors.invalid(&path.field("scopes"), ResourceQuota::of(new).spec().scopes().shown(), "field is immutable");
     }
 }
 
 fn check_status_update(new: &Object, _: &Object, errors: &mut Errors) {
     let status = ResourceQuota::of(new).status();
-    let path = Path::Root.field("status");
+    let path = Path::STATUS;
     check_list(status.hard(), &path.field("hard"), errors);
     check_list(status.used(), &path.field("used"), errors);
 }

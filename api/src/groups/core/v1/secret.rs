@@ -83,7 +83,7 @@ fn check(secret: &Object, errors: &mut Errors) {
     let data = Secret::of(secret).data();
     let mut size = 0;
     for (key, value) in data.iter() {
-        errors.invalid_each(&path.key(key), key, names::config_map_key(key));
+        errors.check(&path.key(key), key, names::config_map_key);
         size += decoded_len(value);
     }
     errors.check_length(&path, size, SIZE_MAX);

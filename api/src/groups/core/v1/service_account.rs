@@ -33,7 +33,7 @@ pub static KIND: Kind = Kind {
     on_create: keep_only_secret_names,
     on_update: |new, _| keep_only_secret_names(new),
     warnings: |account, warnings| {
-        warnings.annotations(account.annotations(), &[OLD_LIMIT], &Path::Root.field("metadata"));
+        warnings.annotations(account.annotations(), &[OLD_LIMIT], &Path::METADATA);
     },
     ..Kind::BASE
 };

@@ -125,8 +125,7 @@ fn check_ports(ports: List<'_, EndpointPort<'_>>, path: &Path<'_>, errors: &mut 
         return;
     }
     let mut seen = std::collections::BTreeSet::new();
-    for (index, port) in ports.iter().enumerate() {
-        let path = path.index(index);
+    for (path, port) in path.items(ports.iter()) {
         let name = port.name().unwrap_or_default();
         errors.check_unless_empty(&path.field("name"), name, names::dns1123_label);
         if !seen.insert(name) {

@@ -7,8 +7,7 @@ use apimachinery::{
 };
 
 pub(super) fn check(object: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("status");
-    let path = path.field("conditions");
+    let path = Path::STATUS.field("conditions");
     let conditions = Unstructured::like(object).status().conditions();
     for (index, condition) in conditions.iter().enumerate() {
         let path = path.index(index);

@@ -61,7 +61,7 @@ pub(super) fn check(object: &Object, fixed: &[Fixed], errors: &mut Errors) {
         return;
     }
     let shown = spec.shown();
-    errors.invalid(&Path::Root.field("spec"), shown, format!("spec of '{name}' must equal the fixed value"));
+    errors.invalid(&Path::SPEC, shown, format!("spec of '{name}' must equal the fixed value"));
 }
 
 #[cfg(test)]

@@ -73,7 +73,7 @@ fn row(schema: &Object, now: Timestamp) -> Row {
 
 fn check(schema: &Object, errors: &mut Errors) {
     let spec = FlowSchema::of(schema).spec();
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     let (precedence, precedence_path) = (spec.matching_precedence(), path.field("matchingPrecedence"));
     if precedence <= 0 {
         errors.invalid(&precedence_path, precedence, "must be a positive value");
@@ -95,7 +95,7 @@ fn check(schema: &Object, errors: &mut Errors) {
     if level.is_empty() {
         errors.required(&level_path.field("name"), "must reference a priority level");
     } else {
-        errors.invalid_each(&level_path.field("name"), level, names::dns1123_subdomain(level));
+        errors.check(&level_path.field("name"), level, names::dns1123_subdomain);
     }
     for (index, rule) in spec.rules().iter().enumerate() {
         rules::check(rule, &path.field("rules").index(index), errors);

@@ -92,11 +92,11 @@ fn row(level: &Object, now: Timestamp) -> Row {
 fn check(level: &Object, errors: &mut Errors) {
     if level.annotation(V1BETA3_ANNOTATION).is_some() {
         let detail = format!("annotation '{V1BETA3_ANNOTATION}' is forbidden");
-        errors.forbidden(&Path::Root.field("metadata").field("annotations"), detail);
+        errors.forbidden(&Path::METADATA.field("annotations"), detail);
     }
 
     let spec = PriorityLevelConfiguration::of(level).spec();
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     let kind = spec.type_();
     if (level.name() == EXEMPT) != (kind == "Exempt") {
         let detail = "must be 'Exempt' if and only if `name` is 'exempt'";

@@ -8,7 +8,7 @@ use apimachinery::{
 
 /// Reads a range, and reports one that is malformed or ambiguous.
 pub(super) fn check(text: &str, path: &Path<'_>, errors: &mut Errors) -> Option<Cidr> {
-    errors.invalid_each(path, text, names::cidr(text));
+    errors.check(path, text, names::cidr);
     Cidr::parse(text)
 }
 

@@ -93,7 +93,7 @@ fn addresses(ingress: List<'_, IngressLoadBalancerIngress<'_>>) -> String {
 
 fn check(ingress: &Object, errors: &mut Errors) {
     let spec = Ingress::like(ingress).spec();
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     let (all, backend) = (spec.rules(), spec.default_backend().present());
     if all.is_empty() && backend.is_none() {
         errors.invalid(&path, Value::text("null"), "either `defaultBackend` or `rules` must be specified");
@@ -119,17 +119,15 @@ fn check_create(ingress: &Object, errors: &mut Errors) {
 
 fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
     let stored = Ingress::like(old).status().load_balancer().ingress();
-    let path = Path::Root.field("status");
-    let path = path.field("loadBalancer");
+    let path = Path::STATUS.field("loadBalancer");
     let path = path.field("ingress");
-    for (index, point) in Ingress::like(new).status().load_balancer().ingress().iter().enumerate() {
-        let path = path.index(index);
+    for (path, point) in path.items(Ingress::like(new).status().load_balancer().ingress().iter()) {
         let (ip, host) = (point.ip(), point.hostname());
         if !stored.iter().any(|stored| stored.ip() == ip) {
             errors.check_unless_empty(&path.field("ip"), ip, names::ip);
         }
         if !host.is_empty() && !stored.iter().any(|stored| stored.hostname() == host) {
-            errors.invalid_each(&path.field("hostname"), host, names::dns1123_subdomain(host));
+            errors.check(&path.field("hostname"), host, names::dns1123_subdomain);
             rules::check_no_address(host, &path.field("hostname"), errors);
         }
     }

@@ -40,7 +40,7 @@ pub static KIND: Kind = Kind {
     defaults,
     check,
     check_update: |new, old, errors| {
-        let path = Path::Root.field("spec");
+        let path = Path::SPEC;
         let [new, old] = [new, old].map(|class| IngressClass::of(class).spec().controller());
         immutable::check_text(new, old, &path.field("controller"), errors);
     },
@@ -75,7 +75,7 @@ fn row(class: &Object, now: Timestamp) -> Row {
 
 fn check(class: &Object, errors: &mut Errors) {
     let spec = IngressClass::of(class).spec();
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     let controller = spec.controller();
     let controller_path = path.field("controller");
     errors.check_length(&controller_path, controller.len(), CONTROLLER_MAX);
@@ -99,7 +99,7 @@ fn check_scope(parameters: IngressClassParametersReference<'_>, path: &Path<'_>,
     let path_of = path.field("namespace");
     match (parameters.scope().unwrap_or_default(), namespace) {
         ("Namespace", None) => errors.required(&path_of, "`parameters.scope` is set to 'Namespace'"),
-        ("Namespace", Some(namespace)) => errors.invalid_each(&path_of, namespace, names::dns1123_label(namespace)),
+        ("Namespace", Some(namespace)) => errors.check(&path_of, namespace, names::dns1123_label),
         ("Cluster", Some(_)) => errors.forbidden(&path_of, "`parameters.scope` is set to 'Cluster'"),
         ("Cluster", None) => {}
         (other, _) => errors.not_supported(&path.field("scope"), other, &["Cluster", "Namespace"]),

@@ -29,7 +29,7 @@ pub static KIND: Kind = Kind {
     name_rule: canonical_address,
     check,
     check_update: |new, old, errors| {
-        let (path, parent) = (Path::Root.field("spec"), IPAddress::of(new).spec().parent_ref());
+        let (path, parent) = (Path::SPEC, IPAddress::of(new).spec().parent_ref());
         if parent != IPAddress::of(old).spec().parent_ref() {
             errors.invalid(&path.field("parentRef"), shown_in_full(parent.as_node()), "field is immutable");
         }
@@ -69,15 +69,14 @@ fn row(address: &Object, _: Timestamp) -> Row {
 }
 
 fn check(address: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("spec");
-    let path = path.field("parentRef");
+    let path = Path::SPEC.field("parentRef");
     let Some(parent) = IPAddress::of(address).spec().parent_ref().present() else { return errors.required(&path, "") };
     let group = parent.group();
     let namespace = parent.namespace();
     errors.check_unless_empty(&path.field("group"), group, names::dns1123_subdomain);
     names::check_required_segment(parent.resource(), &path.field("resource"), errors);
     names::check_required_segment(parent.name(), &path.field("name"), errors);
-    errors.invalid_each(&path.field("namespace"), namespace, names::path_segment(namespace));
+    errors.check(&path.field("namespace"), namespace, names::path_segment);
 }
 
 #[cfg(test)]

@@ -40,7 +40,7 @@ pub static KIND: Kind = Kind {
 
 fn warnings(policy: &Object, warnings: &mut Warnings) {
     let spec = NetworkPolicy::of(policy).spec();
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     for (index, rule) in spec.ingress().iter().enumerate() {
         peer_warnings(rule.from(), &path.field("ingress").index(index).field("from"), warnings);
     }
@@ -86,7 +86,7 @@ fn row(policy: &Object, now: Timestamp) -> Row {
 
 fn check(policy: &Object, errors: &mut Errors) {
     let spec = NetworkPolicy::of(policy).spec();
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     selector::check_object(spec.pod_selector().as_node(), &path.field("podSelector"), errors);
     for (index, rule) in spec.ingress().iter().enumerate() {
         check_rule(rule.ports(), rule.from(), "from", &path.field("ingress").index(index), errors);
@@ -136,7 +136,7 @@ fn check_port(port: NetworkPolicyPort<'_>, path: &Path<'_>, errors: &mut Errors)
                 errors.invalid(&end_path, end, "may not be specified when `port` is non-numeric");
             }
             let name = name.as_str().unwrap_or("");
-            errors.invalid_each(&path.field("port"), name, names::port_name(name));
+            errors.check(&path.field("port"), name, names::port_name);
         }
         (None, Some(end)) => errors.invalid(&end_path, end, "may not be specified when `port` is not specified"),
         (None, None) => {}

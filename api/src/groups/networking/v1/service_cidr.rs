@@ -39,8 +39,7 @@ fn row(range: &Object, now: Timestamp) -> Row {
 }
 
 fn check(range: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("spec");
-    let path = path.field("cidrs");
+    let path = Path::SPEC.field("cidrs");
     let given = cidrs(range);
     if given.is_empty() {
         errors.required(&path, "at least one CIDR required");
@@ -52,8 +51,7 @@ fn check(range: &Object, errors: &mut Errors) {
         return;
     }
     let mut read = Vec::new();
-    for (index, text) in given.iter().enumerate() {
-        let path = path.index(index);
+    for (path, text) in path.items(given.iter()) {
         let Some(cidr) = cidr::check(text, &path, errors) else { continue };
         if cidr == cidr.network() && cidr.to_string() != text {
             errors.invalid(&path, text, format!("must be in canonical form ({})", quoted(&cidr.to_string())));
@@ -69,8 +67,7 @@ fn check(range: &Object, errors: &mut Errors) {
 }
 
 fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("spec");
-    let path = path.field("cidrs");
+    let path = Path::SPEC.field("cidrs");
     let (now, before) = (cidrs(new), cidrs(old));
     match (before.len(), now.len()) {
         (before_len, now_len) if before_len == now_len || (before_len, now_len) == (1, 2) => {

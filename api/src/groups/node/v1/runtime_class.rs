@@ -46,7 +46,7 @@ fn check(class: &Object, errors: &mut Errors) {
     let class = RuntimeClass::of(class);
     let root = Path::Root;
     let handler = class.handler();
-    errors.invalid_each(&root.field("handler"), handler, names::dns1123_label(handler));
+    errors.check(&root.field("handler"), handler, names::dns1123_label);
     let path = root.field("overhead");
     check_overhead(class.overhead().pod_fixed(), &path, errors);
     let path = root.field("scheduling");

@@ -60,7 +60,7 @@ fn row(budget: &Object, now: Timestamp) -> Row {
 }
 
 fn check(budget: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     let Some(spec) = PodDisruptionBudget::of(budget).spec().present() else { return };
     if spec.min_available().is_set() && spec.max_unavailable().is_set() {
         errors.invalid(&path, shown_in_full(spec.as_node()), "minAvailable and maxUnavailable cannot be both set");
@@ -77,7 +77,7 @@ fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
     check_ratcheted(new, old, conditions::check, errors);
 
     let status = PodDisruptionBudget::of(new).status();
-    let path = Path::Root.field("status");
+    let path = Path::STATUS;
     for (field, count) in [
         ("disruptionsAllowed", status.disruptions_allowed()),
         ("currentHealthy", status.current_healthy()),

@@ -74,7 +74,7 @@ fn identity(device: AllocatedDeviceStatus<'_>) -> [&str; 4] {
 fn check_identity(device: AllocatedDeviceStatus<'_>, path: &Path<'_>, errors: &mut Errors) {
     names::check_csi_driver_name(device.driver(), &path.field("driver"), errors);
     device::check_pool_name(device.pool(), &path.field("pool"), errors);
-    errors.invalid_each(&path.field("device"), device.device(), names::dns1123_label(device.device()));
+    errors.check(&path.field("device"), device.device(), names::dns1123_label);
 
     let Some(id) = device.share_id() else { return };
     let is_hexadecimal = id.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f' | b'-'));
@@ -104,8 +104,7 @@ pub(super) fn drop_released(new: &mut Object, old: &Object) {
 
 /// Checks the entries of `status.devices` that are new or changed.
 pub(super) fn check_device_statuses(new: &Object, old: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("status");
-    let path = path.field("devices");
+    let path = Path::STATUS.field("devices");
     let devices = ResourceClaim::like(new).status().devices();
     let stored = ResourceClaim::like(old).status().devices();
     if devices == stored {
@@ -113,8 +112,7 @@ pub(super) fn check_device_statuses(new: &Object, old: &Object, errors: &mut Err
     }
 
     let mut seen = std::collections::HashSet::new();
-    for (index, device) in devices.iter().enumerate() {
-        let path = path.index(index);
+    for (path, device) in path.items(devices.iter()) {
         if !seen.insert(identity(device)) {
             errors.duplicate(&path, device.device());
         }

@@ -22,8 +22,7 @@ pub(super) fn check_selectors(selectors: List<'_, DeviceSelector<'_>>, path: &Pa
         errors.too_many(path, selectors.len(), SELECTORS_MAX);
         return;
     }
-    for (index, selector) in selectors.iter().enumerate() {
-        let path = path.index(index);
+    for (path, selector) in path.items(selectors.iter()) {
         let path = path.field("cel");
         match selector.cel().present() {
             None => errors.required(&path, ""),
@@ -54,8 +53,7 @@ pub(super) fn check_all(
         errors.too_many(path, configurations.len(), max);
         return;
     }
-    for (index, configuration) in configurations.iter().enumerate() {
-        let path = path.index(index);
+    for (path, configuration) in path.items(configurations.iter()) {
         own(configuration, &path, errors);
         let path = path.field("opaque");
         let Some(opaque) = configuration.opaque().present() else {

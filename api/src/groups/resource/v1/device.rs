@@ -36,7 +36,7 @@ pub(super) fn check_qualified_name(name: &str, with_domain: bool, path: &Path<'_
         return;
     }
     errors.check_length(path, identifier.len(), IDENTIFIER_MAX);
-    errors.invalid_each(path, identifier, names::c_identifier(identifier));
+    errors.check(path, identifier, names::c_identifier);
     if with_domain && domain.is_none() {
         errors.invalid(path, name, "a fully qualified name must be a domain and a name separated by a slash");
     }
@@ -49,7 +49,7 @@ pub(super) fn check_pool_name(name: &str, path: &Path<'_>, errors: &mut Errors) 
     }
     errors.check_length(path, name.len(), POOL_NAME_MAX);
     for part in name.split('/') {
-        errors.invalid_each(path, part, names::dns1123_subdomain(part));
+        errors.check(path, part, names::dns1123_subdomain);
     }
 }
 
@@ -59,9 +59,9 @@ pub(super) fn check_taint(taint: DeviceTaint<'_>, path: &Path<'_>, errors: &mut 
     if key.is_empty() {
         errors.required(&path.field("key"), "name part must be non-empty");
     } else {
-        errors.invalid_each(&path.field("key"), key, names::qualified_name(key));
+        errors.check(&path.field("key"), key, names::qualified_name);
     }
-    errors.invalid_each(&path.field("value"), value, names::label_value(value));
+    errors.check(&path.field("value"), value, names::label_value);
     check_choice(taint.effect(), &EFFECTS, &path.field("effect"), errors);
 }
 
@@ -75,7 +75,7 @@ pub(super) fn check_toleration(toleration: DeviceToleration<'_>, path: &Path<'_>
         "Exists" if !value.is_empty() => {
             errors.invalid(&path.field("value"), value, "must be empty for operator `Exists`");
         }
-        "Equal" => errors.invalid_each(&path.field("value"), value, names::label_value(value)),
+        "Equal" => errors.check(&path.field("value"), value, names::label_value),
         "Exists" => {}
         other => check_choice(other, &["Equal", "Exists"], &path.field("operator"), errors),
     }
@@ -87,7 +87,7 @@ pub(super) fn check_toleration(toleration: DeviceToleration<'_>, path: &Path<'_>
 /// Checks a device of a slice.
 pub(super) fn check(device: Device<'_>, path: &Path<'_>, errors: &mut Errors) {
     let name = device.name();
-    errors.invalid_each(&path.field("name"), name, names::dns1123_label(name));
+    errors.check(&path.field("name"), name, names::dns1123_label);
     let count = device.attributes().len() + device.capacity().len();
     if count > ATTRIBUTES_MAX {
         let detail = format!("the total number of attributes and capacities must not exceed {ATTRIBUTES_MAX}");

@@ -92,10 +92,9 @@ fn check_set<'a, T: Read<'a>>(
         errors.too_many(path, items.len(), max);
         return;
     }
-    for (index, item) in items.iter().enumerate() {
-        let path = path.index(index);
+    for (path, item) in path.items(items.iter()) {
         let name = name_of(item);
-        errors.invalid_each(&path.field("name"), name, names::dns1123_label(name));
+        errors.check(&path.field("name"), name, names::dns1123_label);
         check(item, &path, errors);
     }
     check_distinct(items.iter().map(name_of), path, errors);
@@ -165,7 +164,7 @@ pub(super) fn check_references(
             errors.duplicate(&path, reference);
         }
         if reference.split('/').count() <= 2 {
-            reference.split('/').for_each(|part| errors.invalid_each(&path, part, names::dns1123_label(part)));
+            reference.split('/').for_each(|part| errors.check(&path, part, names::dns1123_label));
         }
         if !is_request(reference, requests) {
             let detail =

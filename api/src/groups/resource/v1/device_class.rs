@@ -26,7 +26,7 @@ pub static KIND: Kind = Kind {
 
 fn check(class: &Object, errors: &mut Errors) {
     let spec = DeviceClass::of(class).spec();
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     configuration::check_selectors(spec.selectors(), &path.field("selectors"), errors);
     configuration::check_all(
         List::like(spec.config()),

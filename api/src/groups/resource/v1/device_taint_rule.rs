@@ -32,7 +32,7 @@ pub static KIND: Kind = Kind {
 
 fn check(rule: &Object, errors: &mut Errors) {
     let spec = DeviceTaintRule::of(rule).spec();
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     if let Some(selector) = spec.device_selector().present() {
         let path = path.field("deviceSelector");
         if let Some(driver) = selector.driver() {
@@ -51,7 +51,7 @@ fn check(rule: &Object, errors: &mut Errors) {
 
 fn check_status(rule: &Object, errors: &mut Errors) {
     let count = DeviceTaintRule::of(rule).status().conditions().len();
-    errors.check_count(&Path::Root.field("status").field("conditions"), count, CONDITIONS_MAX);
+    errors.check_count(&Path::STATUS.field("conditions"), count, CONDITIONS_MAX);
     conditions::check(rule, errors);
 }
 

@@ -30,9 +30,7 @@ pub static KIND: Kind = Kind {
     columns: &[name_column(), column("State", "Whether devices are allocated and reserved."), age_column()],
     row,
     defaults: |claim| device_claim::defaults(&mut ResourceClaim::edit(claim).spec()),
-    check_create: |claim, errors| {
-        device_claim::check(ResourceClaim::of(claim).spec(), &Path::Root.field("spec"), errors)
-    },
+    check_create: |claim, errors| device_claim::check(ResourceClaim::of(claim).spec(), &Path::SPEC, errors),
     check_update: immutable::check_spec,
     on_status_update: allocation::drop_released,
     check_status_update,
@@ -62,7 +60,7 @@ fn row(claim: &Object, now: Timestamp) -> Row {
 }
 
 fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("status");
+    let path = Path::STATUS;
     let (list, now) = (path.field("reservedFor"), consumers(new));
     errors.check_count(&list, now.len(), CONSUMERS_MAX);
     for (index, consumer) in now.iter().take(CONSUMERS_MAX).enumerate() {

@@ -26,7 +26,7 @@ pub static KIND: Kind = Kind {
 };
 
 fn check_create(template: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     let metadata = path.field("metadata");
     let template = ResourceClaimTemplate::of(template).spec();
     check_annotations(template.metadata().annotations().as_map(), &metadata.field("annotations"), errors);

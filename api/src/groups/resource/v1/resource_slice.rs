@@ -66,7 +66,7 @@ fn row(slice: &Object, now: Timestamp) -> Row {
 
 fn check(slice: &Object, errors: &mut Errors) {
     let spec = ResourceSlice::like(slice).spec();
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     names::check_csi_driver_name(spec.driver(), &path.field("driver"), errors);
     check_pool(spec, &path.field("pool"), errors);
     check_place(spec, &path, errors);
@@ -124,7 +124,7 @@ fn check_place(spec: ResourceSliceSpec<'_>, path: &Path<'_>, errors: &mut Errors
 fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
     let new = ResourceSlice::like(new).spec();
     let old = ResourceSlice::like(old).spec();
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     immutable::check_text(new.pool().name(), old.pool().name(), &path.field("pool").field("name"), errors);
     immutable::check_text(new.driver(), old.driver(), &path.field("driver"), errors);
     check_unchanged(new.node_name(), old.node_name(), &path.field("nodeName"), errors);

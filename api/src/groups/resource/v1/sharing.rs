@@ -40,7 +40,7 @@ pub(super) fn check_counters<'a>(
             count if count > COUNTERS_MAX => errors.too_many(&path, count, COUNTERS_MAX),
             _ => {
                 for key in counters.keys() {
-                    errors.invalid_each(&path, key, names::dns1123_label(key));
+                    errors.check(&path, key, names::dns1123_label);
                 }
             }
         }
@@ -73,7 +73,7 @@ pub(super) fn places(holder: ResourceSliceSpec<'_>, empty: &str, path: &Path<'_>
         None => {}
         Some("") => errors.invalid(&path.field("nodeName"), "", empty),
         Some(node) => {
-            errors.invalid_each(&path.field("nodeName"), node, names::dns1123_subdomain(node));
+            errors.check(&path.field("nodeName"), node, names::dns1123_subdomain);
             told.push("`nodeName`".to_owned());
         }
     }
@@ -113,7 +113,7 @@ pub(super) fn check_conditions(device: Device<'_>, path: &Path<'_>, errors: &mut
             continue;
         }
         for (index, name) in list.iter().enumerate() {
-            errors.invalid_each(&path.index(index), name, names::qualified_name(name));
+            errors.check(&path.index(index), name, names::qualified_name);
             if list.iter().take(index).any(|before| before == name) {
                 errors.duplicate(&path.index(index), name);
             }

@@ -38,20 +38,20 @@ pub static KIND: Kind = Kind {
 };
 
 fn check(group: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     let spec = PodGroup::of(group).spec();
     template::check(PodGroupTemplate::like(spec), &path, errors);
     if let Some(origin) = spec.workload_ref().present() {
         let path = path.field("workloadRef");
         let (workload, template) = (origin.workload_name(), origin.template_name());
-        errors.invalid_each(&path.field("workloadName"), workload, names::dns1123_subdomain(workload));
-        errors.invalid_each(&path.field("templateName"), template, names::dns1123_label(template));
+        errors.check(&path.field("workloadName"), workload, names::dns1123_subdomain);
+        errors.check(&path.field("templateName"), template, names::dns1123_label);
     }
 }
 
 fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
     let lasting = |group: &Object| PodGroup::of(group).spec().as_struct().map(|spec| template::lasting(spec).into());
-    check_immutable(lasting(new).as_ref(), lasting(old).as_ref(), &Path::Root.field("spec"), errors);
+    check_immutable(lasting(new).as_ref(), lasting(old).as_ref(), &Path::SPEC, errors);
 }
 
 #[cfg(test)]

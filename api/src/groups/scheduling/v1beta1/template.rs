@@ -24,7 +24,7 @@ pub(super) fn check(group: PodGroupTemplate<'_>, path: &Path<'_>, errors: &mut E
         let path = path.field("resourceClaims");
         let path = path.index(index);
         let name = claim.name();
-        errors.invalid_each(&path.field("name"), name, names::dns1123_label(name));
+        errors.check(&path.field("name"), name, names::dns1123_label);
         if claim.resource_claim_name().is_some() == claim.resource_claim_template_name().is_some() {
             let detail = "exactly one of `resourceClaimName` or `resourceClaimTemplateName` is required";
             errors.invalid(&path, claim.shown(), detail);
@@ -40,7 +40,7 @@ pub(super) fn check_rest(group: PodGroupTemplate<'_>, path: &Path<'_>, errors: &
     errors.check_count(&list, topology.len(), CONSTRAINTS_MAX);
     for (index, constraint) in topology.iter().enumerate() {
         let key = constraint.key();
-        errors.invalid_each(&list.index(index).field("key"), key, names::qualified_name(key));
+        errors.check(&list.index(index).field("key"), key, names::qualified_name);
     }
     errors.check_unless_empty(&path.field("priorityClassName"), group.priority_class_name(), names::dns1123_subdomain);
     if let Some(policy) = group.preemption_policy() {

@@ -36,7 +36,7 @@ pub static KIND: Kind = Kind {
 };
 
 fn check(workload: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     let spec = Workload::of(workload).spec();
     if let Some(owner) = spec.controller_ref().present() {
         let path = path.field("controllerRef");
@@ -72,7 +72,7 @@ fn check_templates(holder: WorkloadSpec<'_>, path: &Path<'_>, errors: &mut Error
             if templates.iter().take(index).any(|before| before.name() == name) {
                 errors.duplicate(&path.field("name"), name);
             }
-            errors.invalid_each(&path.field("name"), name, names::dns1123_label(name));
+            errors.check(&path.field("name"), name, names::dns1123_label);
             if is_composite {
                 let least = CompositePodGroupTemplate::of(template).scheduling_policy().gang().min_group_count();
                 let policy = template.scheduling_policy();
@@ -87,7 +87,7 @@ fn check_templates(holder: WorkloadSpec<'_>, path: &Path<'_>, errors: &mut Error
 }
 
 fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     let [new, old] = [new, old].map(|workload| Workload::of(workload).spec());
     for (field, now, before) in [
         ("controllerRef", *new.controller_ref(), *old.controller_ref()),

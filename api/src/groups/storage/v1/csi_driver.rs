@@ -46,7 +46,7 @@ pub static KIND: Kind = Kind {
     defaults,
     check,
     check_update: |new, old, errors| {
-        let path = Path::Root.field("spec");
+        let path = Path::SPEC;
         let new = CSIDriver::of(new).spec();
         let old = CSIDriver::of(old).spec();
         // Kubernetes calls the first one by another name here.
@@ -102,7 +102,7 @@ fn row(driver: &Object, now: Timestamp) -> Row {
 
 fn check(driver: &Object, errors: &mut Errors) {
     let spec = CSIDriver::of(driver).spec();
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     let policy = spec.fs_group_policy().unwrap_or_default();
     let policies = ["File", "None", "ReadWriteOnceWithFSType"];
     errors.check_one_of(&path.field("fsGroupPolicy"), policy, &policies);

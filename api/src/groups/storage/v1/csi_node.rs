@@ -47,8 +47,7 @@ fn row(node: &Object, now: Timestamp) -> Row {
 }
 
 fn check(node: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("spec");
-    let path = path.field("drivers");
+    let path = Path::SPEC.field("drivers");
     for (index, driver) in drivers(node).iter().enumerate() {
         let path = path.index(index);
         let (name, id) = (driver.name(), driver.node_id());
@@ -69,7 +68,7 @@ fn check(node: &Object, errors: &mut Errors) {
             if keys.iter().take(index).any(|before| before == key) {
                 errors.duplicate(&path, key);
             }
-            errors.invalid_each(&path, key, names::qualified_name(key));
+            errors.check(&path, key, names::qualified_name);
         }
     }
 }

@@ -60,7 +60,7 @@ fn check(capacity: &Object, errors: &mut Errors) {
     let root = Path::Root;
     selector::check_object(capacity.node_topology().as_node(), &root.field("nodeTopology"), errors);
     let class = capacity.storage_class_name();
-    errors.invalid_each(&root.field("storageClassName"), class, names::dns1123_subdomain(class));
+    errors.check(&root.field("storageClassName"), class, names::dns1123_subdomain);
     // Kubernetes does not look at `maximumVolumeSize`.
     let amount = capacity.capacity().text();
     if amount.parse::<Quantity>().is_ok_and(|amount| amount.sign() < 0) {

@@ -106,7 +106,7 @@ fn check_topologies(terms: List<'_, TopologySelectorTerm<'_>>, path: &Path<'_>, 
                     errors.duplicate(&path.field("values").index(index), value);
                 }
             }
-            errors.invalid_each(&path.field("key"), key, names::qualified_name(key));
+            errors.check(&path.field("key"), key, names::qualified_name);
             if expressions.iter().take(index).any(|before| before.key() == key) {
                 errors.duplicate(&path.field("key"), key);
             }

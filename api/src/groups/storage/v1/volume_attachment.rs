@@ -41,7 +41,7 @@ pub static KIND: Kind = Kind {
     check_update: |new, old, errors| {
         let spec = VolumeAttachment::of(new).spec();
         if spec != VolumeAttachment::of(old).spec() {
-            errors.invalid(&Path::Root.field("spec"), shown_in_full(spec.as_node()), "field is immutable");
+            errors.invalid(&Path::SPEC, shown_in_full(spec.as_node()), "field is immutable");
         }
     },
     check_status_update: |new, old, errors| check_ratcheted(new, old, check_status, errors),
@@ -62,7 +62,7 @@ fn row(attachment: &Object, now: Timestamp) -> Row {
 
 fn check(attachment: &Object, errors: &mut Errors) {
     let spec = VolumeAttachment::of(attachment).spec();
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     let attacher = spec.attacher();
     errors.check_not_empty(&path.field("attacher"), attacher);
     let source = path.field("source");
@@ -81,7 +81,7 @@ fn check(attachment: &Object, errors: &mut Errors) {
         (None, Some(inline)) => check_inline(inline, &source.field("inlineVolumeSpec"), errors),
     }
     let node = spec.node_name();
-    errors.invalid_each(&path.field("nodeName"), node, names::dns1123_subdomain(node));
+    errors.check(&path.field("nodeName"), node, names::dns1123_subdomain);
     names::check_csi_driver_name(attacher, &path.field("attacher"), errors);
     errors.check_if_set(&volume_path, volume, names::dns1123_subdomain);
 }
@@ -114,7 +114,7 @@ fn check_inline(spec: PersistentVolumeSpec<'_>, path: &Path<'_>, errors: &mut Er
 }
 
 fn check_status(attachment: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("status");
+    let path = Path::STATUS;
     let status = VolumeAttachment::of(attachment).status();
     let size: usize = status.attachment_metadata().iter().map(|(key, value)| key.len() + value.len()).sum();
     errors.check_length(&path.field("attachmentMetadata"), size, METADATA_MAX);

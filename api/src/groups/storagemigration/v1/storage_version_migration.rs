@@ -41,8 +41,7 @@ fn row(migration: &Object, _now: jiff::Timestamp) -> Row {
 
 fn check(migration: &Object, errors: &mut Errors) {
     let spec = StorageVersionMigration::of(migration).spec();
-    let path = Path::Root.field("spec");
-    let path = path.field("resource");
+    let path = Path::SPEC.field("resource");
     let (group, resource) = (spec.resource().group(), spec.resource().resource());
     errors.check_unless_empty(&path.field("group"), group, names::dns1123_subdomain);
     errors.check_required(&path.field("resource"), resource, names::dns1035_label);
@@ -55,7 +54,7 @@ fn is_true(migration: &Object, kind: &str) -> bool {
 
 fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
     let status = StorageVersionMigration::of(new).status();
-    let path = Path::Root.field("status");
+    let path = Path::STATUS;
     let (now, before) = (status.resource_version(), StorageVersionMigration::of(old).status().resource_version());
     if !before.is_empty() && now != before {
         errors.invalid(&path.field("resourceVersion"), now, "field is immutable");

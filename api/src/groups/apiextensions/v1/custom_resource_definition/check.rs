@@ -37,9 +37,9 @@ pub(super) fn check(definition: &Object, errors: &mut Errors) {
     let name = definition.name();
     if !name.is_empty() && name != format!("{plural}.{group}") {
         let detail = "must be spec.names.plural+\".\"+spec.group";
-        errors.invalid(&Path::Root.field("metadata").field("name"), name, detail);
+        errors.invalid(&Path::METADATA.field("name"), name, detail);
     }
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     check_group(group, &path.field("group"), errors);
     check_choice(spec.scope(), &["Cluster", "Namespaced"], &path.field("scope"), errors);
     let versions = spec.versions();
@@ -56,7 +56,7 @@ pub(super) fn check(definition: &Object, errors: &mut Errors) {
         );
     }
     check_conversion(spec, &path.field("conversion"), errors);
-    check_stored(definition, &Path::Root.field("status").field("storedVersions"), errors);
+    check_stored(definition, &Path::STATUS.field("storedVersions"), errors);
     check_approval(definition, errors);
     if spec.preserve_unknown_fields() {
         let detail =
@@ -68,7 +68,7 @@ pub(super) fn check(definition: &Object, errors: &mut Errors) {
 pub(super) fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
     let spec = CustomResourceDefinition::of(new).spec();
     let old_spec = CustomResourceDefinition::of(old).spec();
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     let names = path.field("names");
     if Definition::new(old).is_established() {
         immutable::check_text(spec.scope(), old_spec.scope(), &path.field("scope"), errors);
@@ -85,7 +85,7 @@ pub(super) fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
 
 /// Kubernetes takes any stored versions here, and then refuses every update of the definition.
 pub(super) fn check_status(definition: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("status");
+    let path = Path::STATUS;
     let accepted = CustomResourceDefinition::of(definition).status().accepted_names();
     check_names(accepted, false, &path.field("acceptedNames"), errors);
     check_stored(definition, &path.field("storedVersions"), errors);
@@ -105,7 +105,7 @@ fn check_approval(definition: &Object, errors: &mut Errors) {
     if is_url || approval.starts_with("unapproved") {
         return;
     }
-    let metadata = Path::Root.field("metadata");
+    let metadata = Path::METADATA;
     let annotations = metadata.field("annotations");
     let path = annotations.key(APPROVAL);
     let known = format!("protected groups must have approval annotation \"{APPROVAL}\"");
@@ -225,7 +225,7 @@ fn check_conversion_webhook(spec: CustomResourceDefinitionSpec<'_>, path: &Path<
         if versions[..index].contains(version) {
             errors.invalid(&path.index(index), *version, "duplicate version");
         } else {
-            errors.invalid_each(&path.index(index), version, names::dns1035_label(version));
+            errors.check(&path.index(index), version, names::dns1035_label);
         }
     }
     if versions.is_empty() {
@@ -247,8 +247,7 @@ fn check_versions(versions: List<'_, CustomResourceDefinitionVersion<'_>>, spec:
         errors.required(&path.index(index).field("schema").field("openAPIV3Schema"), "");
     }
     let checker = Checker::default();
-    for (index, version) in versions.iter().enumerate() {
-        let path = path.index(index);
+    for (path, version) in path.items(versions.iter()) {
         check_label(version.name(), version.name(), "", &path.field("name"), errors);
         version::check_warning(version, &path.field("deprecationWarning"), errors);
         version::check_parts(version, &|part| !is_shared(versions, part), &path, "schema", &checker, errors);

@@ -21,7 +21,7 @@ const WINDOW_MAX: i64 = 3600;
 const SOURCE_NAMES: [&str; 5] = ["ContainerResource", "External", "Object", "Pods", "Resource"];
 
 pub(super) fn autoscaler(autoscaler: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     let spec = HorizontalPodAutoscaler::of(autoscaler).spec();
     let (min, max) = (spec.min_replicas(), spec.max_replicas());
     if let Some(min) = min.filter(|min| *min < 0) {
@@ -68,8 +68,7 @@ pub(super) fn group_of_target(new: &Object, old: Option<&Object>, errors: &mut E
         target.kind() != "ReplicationController" && split_api_version(target.api_version()).0.is_empty()
     };
     if is_missing(target(new)) && !old.map(target).is_some_and(is_missing) {
-        let path = Path::Root.field("spec");
-        let path = path.field("scaleTargetRef");
+        let path = Path::SPEC.field("scaleTargetRef");
         errors.invalid(&path.field("apiVersion"), target(new).api_version(), "apiVersion must specify API group");
     }
 }
@@ -132,7 +131,7 @@ fn check_source(field: &str, source: Any<'_>, path: &Path<'_>, errors: &mut Erro
             if name.is_empty() {
                 errors.required(&path.field("name"), "must specify a metric name");
             }
-            errors.invalid_each(&path.field("name"), name, names::path_segment(name));
+            errors.check(&path.field("name"), name, names::path_segment);
         }
     }
     let path = path.field("target");
@@ -179,7 +178,7 @@ fn check_container(source: ContainerResourceMetricSource<'_>, path: &Path<'_>, e
     if container.is_empty() {
         errors.required(&path.field("container"), "must specify a container");
     } else {
-        errors.invalid_each(&path.field("container"), container, names::dns1123_label(container));
+        errors.check(&path.field("container"), container, names::dns1123_label);
     }
 }
 

@@ -29,7 +29,7 @@ const MAX_INDEXES_BYTES: usize = 64 * 1024;
 const ACTIONS: [&str; 4] = ["Count", "FailIndex", "FailJob", "Ignore"];
 
 pub(super) fn job(job: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     check_generated(job, errors);
     let spec = Job::of(job).spec();
     check_spec(spec, &path, errors);
@@ -50,7 +50,7 @@ pub(super) fn job(job: &Object, errors: &mut Errors) {
         let last = format!("{}-{}", job.name(), completions - 1);
         if !names::dns1123_label(&last).is_empty() {
             let detail = format!("will not able to create pod with invalid DNS label: {last}");
-            errors.invalid(&Path::Root.field("metadata").field("name"), job.name(), detail);
+            errors.invalid(&Path::METADATA.field("name"), job.name(), detail);
         }
     }
 }
@@ -61,14 +61,14 @@ fn check_generated(job: &Object, errors: &mut Errors) {
     if Job::of(job).spec().manual_selector() == Some(true) {
         return;
     }
-    errors.check_not_empty(&Path::Root.field("metadata").field("uid"), job.uid());
+    errors.check_not_empty(&Path::METADATA.field("uid"), job.uid());
     let expected = [
         (LEGACY_CONTROLLER_UID, job.uid()),
         (LEGACY_JOB_NAME, job.name()),
         (CONTROLLER_UID, job.uid()),
         (JOB_NAME, job.name()),
     ];
-    let spec = Path::Root.field("spec");
+    let spec = Path::SPEC;
     let template = spec.field("template");
     let metadata = template.field("metadata");
     let labels = metadata.field("labels");
@@ -183,8 +183,7 @@ fn check_success_policy(spec: JobSpec<'_>, policy: SuccessPolicy<'_>, path: &Pat
     }
     errors.check_count(path, rules.len(), MAX_RULES);
     let completions = spec.completions().unwrap_or(0);
-    for (index, rule) in rules.iter().enumerate() {
-        let path = path.index(index);
+    for (path, rule) in path.items(rules.iter()) {
         let (count, indexes) = (rule.succeeded_count(), rule.succeeded_indexes());
         if count.is_none() && indexes.is_none() {
             errors.required(&path, "at least one of succeededCount or succeededIndexes must be specified");
@@ -266,7 +265,7 @@ fn check_failure_rule(spec: JobSpec<'_>, rule: PodFailurePolicyRule<'_>, path: &
     for (index, pattern) in conditions.iter().enumerate() {
         let path = conditions_path.index(index);
         let kind = pattern.type_();
-        errors.invalid_each(&path.field("type"), kind, names::qualified_name(kind));
+        errors.check(&path.field("type"), kind, names::qualified_name);
         choose(pattern.status(), &["False", "True", "Unknown"], &path.field("status"), errors);
     }
     let detail = match (codes.is_some(), conditions.is_empty()) {

@@ -30,7 +30,7 @@ const PRECEDED: [(&str, &str, &str); 2] = [
 ];
 
 pub(super) fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("status");
+    let path = Path::STATUS;
     let new = Job::of(new);
     let old = Job::of(old);
     let status = new.status();

@@ -15,7 +15,7 @@ use crate::groups::core::v1::pod_spec::copy_node_affinity;
 use crate::meta::{check_immutable, check_unchanged};
 
 pub(super) fn check(new: &Object, old: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     let is_at_rest = is_at_rest(Job::of(old));
     let new = Job::of(new).spec();
     let old = Job::of(old).spec();

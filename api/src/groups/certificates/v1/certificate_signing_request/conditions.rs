@@ -55,8 +55,7 @@ pub(super) fn keep_decisions(new: &mut Object, old: &Object) {
 
 /// What is wrong with the conditions themselves.
 pub(super) fn check(request: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("status");
-    let path = path.field("conditions");
+    let path = Path::STATUS.field("conditions");
     let conditions = CertificateSigningRequest::of(request).status().conditions();
     for (index, condition) in conditions.iter().enumerate() {
         let path = path.index(index);
@@ -76,7 +75,7 @@ pub(super) fn check(request: &Object, errors: &mut Errors) {
 
 /// What was decided stays decided.
 pub(super) fn check_kept(new: &Object, old: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("status");
+    let path = Path::STATUS;
     for kind in FINAL {
         if of_type(new, kind).len() < of_type(old, kind).len() {
             let detail = format!("updates may not remove a condition of type \"{kind}\"");
@@ -87,7 +86,7 @@ pub(super) fn check_kept(new: &Object, old: &Object, errors: &mut Errors) {
 
 /// Only `approval` decides.
 pub(super) fn check_decisions(new: &Object, old: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("status");
+    let path = Path::STATUS;
     for kind in DECISIONS {
         let (now, before) = (of_type(new, kind), of_type(old, kind));
         let what = match now.len().cmp(&before.len()) {

@@ -24,7 +24,7 @@ pub(super) fn prepare(new: &mut Object, old: &Object) {
 /// Those that are there stay as they are; a new one may look at a container that there is.
 pub(super) fn check(new: &Object, old: &Object, errors: &mut Errors) {
     let spec = Pod::of(new).spec();
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     let list = path.field("ephemeralContainers");
     if old.annotation(super::MIRROR).is_some() {
         errors.forbidden(&Path::Root, "static pods do not support ephemeral containers");

@@ -51,7 +51,7 @@ fn take_sizes<'a>(
 /// What may be resized, and how.
 pub(super) fn check(new: &Object, old: &Object, errors: &mut Errors) {
     let old_spec = Pod::of(old).spec();
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     if old.annotation(super::MIRROR).is_some() {
         return errors.forbidden(&Path::Root, "static pods cannot be resized");
     }

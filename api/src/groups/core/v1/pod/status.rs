@@ -25,7 +25,7 @@ pub(super) fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
 
     let status = Pod::of(new).status();
     let old = Pod::of(old);
-    let path = Path::Root.field("status");
+    let path = Path::STATUS;
     if !old.status().qos_class().is_empty() && status.qos_class() != old.status().qos_class() {
         errors.invalid(&path.field("qosClass"), status.qos_class(), "field is immutable");
     }
@@ -33,7 +33,7 @@ pub(super) fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
     let nominated = status.nominated_node_name();
     if !nominated.is_empty() && nominated != old.status().nominated_node_name() {
         let path = path.field("nominatedNodeName");
-        errors.invalid_each(&path, nominated, names::dns1123_subdomain(nominated));
+        errors.check(&path, nominated, names::dns1123_subdomain);
         if !old.spec().node_name().is_empty() {
             errors.forbidden(&path, "may not be set on pods that are already bound to a node");
         }
@@ -43,7 +43,7 @@ pub(super) fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
 fn check(pod: &Object, errors: &mut Errors) {
     let pod = Pod::of(pod);
     let status = pod.status();
-    let path = Path::Root.field("status");
+    let path = Path::STATUS;
     if !status.phase().is_empty() {
         let phases = ["Failed", "Pending", "Running", "Succeeded", "Unknown"];
         errors.check_one_of(&path.field("phase"), status.phase(), &phases);
@@ -55,7 +55,7 @@ fn check(pod: &Object, errors: &mut Errors) {
     // These paths have no index, or a stored condition would count as new once it moves in the list.
     let conditions = path.field("conditions");
     for condition in status.conditions() {
-        errors.invalid_each(&conditions.field("type"), condition.type_(), names::qualified_name(condition.type_()));
+        errors.check(&conditions.field("type"), condition.type_(), names::qualified_name);
         if condition.observed_generation() < 0 {
             errors.invalid(&conditions.field("observedGeneration"), condition.observed_generation(), NEGATIVE);
         }
@@ -82,8 +82,7 @@ fn check_addresses(addresses: List<'_, PodIP<'_>>, path: &Path<'_>, errors: &mut
 
 fn check_claims(pod: Pod<'_>, path: &Path<'_>, errors: &mut Errors) {
     let mut seen = HashSet::new();
-    for (index, claim) in pod.status().resource_claim_statuses().iter().enumerate() {
-        let path = path.index(index);
+    for (path, claim) in path.items(pod.status().resource_claim_statuses().iter()) {
         let name = claim.name();
         if !pod.spec().resource_claims().iter().any(|declared| declared.name() == name) {
             errors.invalid(&path.field("name"), name, "must match the name of an entry in `spec.resourceClaims`");

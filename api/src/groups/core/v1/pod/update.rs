@@ -19,7 +19,7 @@ const ONLY: &str = "pod updates may not change fields other than `spec.container
 
 pub(super) fn check(new: &Object, old: &Object, errors: &mut Errors) {
     check_immutable_annotations(new, old, errors);
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     let new = Pod::of(new).spec();
     let old = Pod::of(old).spec();
     if !old.is_set() || new == old {
@@ -81,7 +81,7 @@ pub(super) fn check_annotations_in_status(new: &Object, old: &Object, errors: &m
 
     let check = |pod: &Object, errors: &mut Errors| {
         let pod = Pod::of(pod);
-        let metadata = Path::Root.field("metadata");
+        let metadata = Path::METADATA;
         pod_template::check_annotations(
             pod.metadata().annotations(),
             pod.spec(),
@@ -96,7 +96,7 @@ pub(super) fn check_annotations_in_status(new: &Object, old: &Object, errors: &m
 fn check_immutable_annotations(new: &Object, old: &Object, errors: &mut Errors) {
     let new = Pod::of(new).metadata().annotations();
     let old = Pod::of(old).metadata().annotations();
-    let metadata = Path::Root.field("metadata");
+    let metadata = Path::METADATA;
     let path = metadata.field("annotations");
     let immutable = |key: &str| match key {
         MIRROR => Some("mirror pod annotation"),

@@ -160,8 +160,7 @@ fn check_life(container: Container<'_>, role: Role, pod: &Pod<'_>, path: &Path<'
 
 fn check_ports(ports: List<'_, ContainerPort<'_>>, path: &Path<'_>, errors: &mut Errors) {
     let mut port_names = BTreeSet::new();
-    for (index, port) in ports.iter().enumerate() {
-        let path = path.index(index);
+    for (path, port) in path.items(ports.iter()) {
         let name = port.name();
         if !name.is_empty() {
             let problems = names::port_name(name);

@@ -124,7 +124,7 @@ fn check_reference(field: &str, reference: Any<'_>, path: &Path<'_>, errors: &mu
         _ => {
             let reference = ConfigMapKeySelector::like(reference);
             let (name, key) = (reference.name(), reference.key());
-            errors.invalid_each(&path.field("name"), name, names::dns1123_subdomain(name));
+            errors.check(&path.field("name"), name, names::dns1123_subdomain);
             errors.check_required(&path.field("key"), key, names::config_map_key);
         }
     }
@@ -143,10 +143,10 @@ pub(super) fn check_field(reference: ObjectFieldSelector<'_>, known: &[&str], pa
     let one_of = field.strip_suffix("']").and_then(|start| start.split_once("['")).filter(|(map, _)| !map.is_empty());
     let problem = match one_of {
         _ if version != "v1" => format!("unsupported pod version: {version}"),
-        Some(("metadata.labels", key)) => return errors.invalid_each(path, key, names::qualified_name(key)),
+        Some(("metadata.labels", key)) => return errors.check(path, key, names::qualified_name),
         Some(("metadata.annotations", key)) => {
             let key = key.to_lowercase();
-            return errors.invalid_each(path, &key, names::qualified_name(&key));
+            return errors.check(path, &key, names::qualified_name);
         }
         Some(_) => format!("field label does not support subscript: {field}"),
         None if known.contains(&field) => return,

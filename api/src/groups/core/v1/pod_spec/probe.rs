@@ -118,7 +118,7 @@ fn check_http(handler: HTTPGetAction<'_>, path: &Path<'_>, errors: &mut Errors) 
 fn check_target(port: Any<'_>, path: &Path<'_>, errors: &mut Errors) {
     let path = path.field("port");
     match port.as_str() {
-        Some(name) => errors.invalid_each(&path, name, names::port_name(name)),
+        Some(name) => errors.check(&path, name, names::port_name),
         None => errors.check_port(&path, port.as_i64().unwrap_or(0)),
     }
 }

@@ -93,15 +93,14 @@ pub(super) fn check_pod_claims<'a>(
     errors: &mut Errors,
 ) -> Vec<&'a str> {
     let mut known: Vec<&str> = Vec::new();
-    for (index, claim) in claims.iter().enumerate() {
-        let path = path.index(index);
+    for (path, claim) in path.items(claims.iter()) {
         let name = claim.name();
         if name.is_empty() {
             errors.required(&path.field("name"), "");
         } else if known.contains(&name) {
             errors.duplicate(&path.field("name"), name);
         } else {
-            errors.invalid_each(&path.field("name"), name, names::dns1123_label(name));
+            errors.check(&path.field("name"), name, names::dns1123_label);
             known.push(name);
         }
         let sources = [
@@ -118,7 +117,7 @@ pub(super) fn check_pod_claims<'a>(
             errors.invalid(&path, shown_in_full(claim.as_node()), detail);
         }
         for (source, name) in given {
-            errors.invalid_each(&path.field(source), name, names::dns1123_subdomain(name));
+            errors.check(&path.field(source), name, names::dns1123_subdomain);
         }
     }
     known
@@ -199,7 +198,7 @@ fn check_quantities(quantities: Entries<'_, Any<'_>>, path: &Path<'_>, errors: &
 
 /// Checks the name of a resource of a container.
 pub(crate) fn check_name(name: &str, path: &Path<'_>, errors: &mut Errors) {
-    errors.invalid_each(path, name, names::qualified_name(name));
+    errors.check(path, name, names::qualified_name);
     if !name.contains('/') && !matches!(name, "cpu" | "memory" | "ephemeral-storage") && !name.starts_with("hugepages-")
     {
         errors.invalid(path, name, "must be a standard resource for containers");

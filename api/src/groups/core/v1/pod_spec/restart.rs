@@ -33,8 +33,7 @@ pub(super) fn check(container: Container<'_>, pod: PodSpec<'_>, path: &Path<'_>,
 
 fn check_rules(rules: List<'_, ContainerRestartRule<'_>>, path: &Path<'_>, errors: &mut Errors) {
     errors.check_count(path, rules.len(), RULES_MAX);
-    for (index, rule) in rules.iter().enumerate() {
-        let path = path.index(index);
+    for (path, rule) in path.items(rules.iter()) {
         errors.check_one_of(&path.field("action"), rule.action(), &ACTIONS);
         let codes_path = path.field("exitCodes");
         let Some(codes) = rule.exit_codes().present() else {

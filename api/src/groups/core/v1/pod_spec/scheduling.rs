@@ -43,7 +43,7 @@ pub(super) fn check_gates(gates: List<'_, PodSchedulingGate<'_>>, path: &Path<'_
     let mut seen: Vec<&str> = Vec::new();
     for (index, gate) in gates.iter().enumerate() {
         let name = gate.name();
-        errors.invalid_each(&path.index(index), name, names::qualified_name(name));
+        errors.check(&path.index(index), name, names::qualified_name);
         if seen.contains(&name) {
             errors.duplicate(&path.index(index), name);
         }
@@ -74,7 +74,7 @@ fn check_toleration(toleration: Toleration<'_>, path: &Path<'_>, errors: &mut Er
         errors.invalid(&path.field("effect"), effect, detail);
     }
     match operator {
-        "" | "Equal" => errors.invalid_each(&path.field("operator"), value, names::label_value(value)),
+        "" | "Equal" => errors.check(&path.field("operator"), value, names::label_value),
         "Exists" if !value.is_empty() => {
             errors.invalid(&path.field("operator"), value, "value must be empty when `operator` is 'Exists'");
         }
@@ -136,7 +136,7 @@ fn check_node_term(term: NodeSelectorTerm<'_>, check_values: bool, path: &Path<'
             operator => errors.invalid(&path.field("operator"), operator, "not a valid selector operator"),
         }
         let key = requirement.key();
-        errors.invalid_each(&path.field("key"), key, names::qualified_name(key));
+        errors.check(&path.field("key"), key, names::qualified_name);
         if check_values {
             errors.check_each(&path.field("values"), values.iter(), names::label_value);
         }
@@ -185,14 +185,14 @@ fn check_pod_term(term: PodAffinityTerm<'_>, path: &Path<'_>, errors: &mut Error
     }
     for namespace in term.namespaces() {
         // Kubernetes calls the list so, and does not number its elements.
-        errors.invalid_each(&path.field("namespace"), namespace, names::dns1123_label(namespace));
+        errors.check(&path.field("namespace"), namespace, names::dns1123_label);
     }
     check_label_keys(term, path, errors);
     let key = term.topology_key();
     if key.is_empty() {
         errors.required(&path.field("topologyKey"), "can not be empty");
     }
-    errors.invalid_each(&path.field("topologyKey"), key, names::qualified_name(key));
+    errors.check(&path.field("topologyKey"), key, names::qualified_name);
 }
 
 /// Checks the keys of labels by which a selector follows the pod's own. When the pod is made, what they mean is written

@@ -137,8 +137,7 @@ fn check_id(id: Option<i64>, path: &Path<'_>, errors: &mut Errors) {
 
 fn check_sysctls(sysctls: List<'_, Sysctl<'_>>, spec: PodSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
     let mut seen: Vec<&str> = Vec::new();
-    for (index, sysctl) in sysctls.iter().enumerate() {
-        let path = path.index(index);
+    for (path, sysctl) in path.items(sysctls.iter()) {
         let path = path.field("name");
         let name = sysctl.name();
         if name.is_empty() {

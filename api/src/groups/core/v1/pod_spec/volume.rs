@@ -56,8 +56,7 @@ pub(super) fn check_all<'a>(
     errors: &mut Errors,
 ) -> Vec<Volume<'a>> {
     let mut known: Vec<Volume<'_>> = Vec::new();
-    for (index, volume) in volumes.iter().enumerate() {
-        let path = path.index(index);
+    for (path, volume) in path.items(volumes.iter()) {
         let before = errors.len();
         check_source(volume, pod, &path, errors);
         let name = volume.name();
@@ -125,7 +124,7 @@ fn check_secret(name: &str, path: &Path<'_>, errors: &mut Errors) {
     if name.is_empty() {
         errors.required(&path.field("nodePublishSecretRef").field("name"), "");
     } else {
-        errors.invalid_each(&path.field("name"), name, names::dns1123_subdomain(name));
+        errors.check(&path.field("name"), name, names::dns1123_subdomain);
     }
 }
 

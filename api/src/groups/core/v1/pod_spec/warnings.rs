@@ -180,8 +180,7 @@ fn pod_affinity(terms: PodAffinity<'_>, path: &Path<'_>, warnings: &mut Warnings
 
 fn volumes(spec: PodSpec<'_>, path: &Path<'_>, warnings: &mut Warnings) {
     let path = path.field("volumes");
-    for (index, volume) in spec.volumes().iter().enumerate() {
-        let path = path.index(index);
+    for (path, volume) in path.items(spec.volumes().iter()) {
         if let Some(volume) = volume.as_struct() {
             warnings.volume(volume, &path);
         }

@@ -45,7 +45,7 @@ pub(super) fn align(spec: &mut ServiceSpecMut<'_>, old: Option<ServiceSpec<'_>>)
 /// Everything wrong with the addresses that a Service asks for, whatever the cluster has.
 pub fn check_addresses(service: &Object, errors: &mut Errors) {
     let spec = Service::of(service).spec();
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     let list = path.field("clusterIPs");
     let all = || spec.cluster_ips().shown();
     let one = spec.cluster_ip();
@@ -64,7 +64,7 @@ pub fn check_addresses(service: &Object, errors: &mut Errors) {
         match (index, *address) {
             (0, "None") if addresses.len() == 1 => {}
             (0, "None") => errors.invalid(&list, all(), "'None' must be the first and only value"),
-            _ => errors.invalid_each(&list.index(index), address, names::ip(address)),
+            _ => errors.check(&list.index(index), address, names::ip),
         }
     }
     let are_readable = errors.len() == before;

@@ -25,7 +25,7 @@ const TYPES: [&str; 4] = ["ClusterIP", "ExternalName", "LoadBalancer", "NodePort
 
 pub(super) fn service(service: &Object, errors: &mut Errors) {
     let spec = Service::of(service).spec();
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     let kind = spec.type_();
     let ports = spec.ports();
     if ports.is_empty() && kind != EXTERNAL && spec.cluster_ip() != "None" {
@@ -59,7 +59,7 @@ pub(super) fn service(service: &Object, errors: &mut Errors) {
         && mode != hints
     {
         let detail = format!("must match annotations[{TOPOLOGY_HINTS}] when both are specified");
-        errors.invalid(&Path::Root.field("metadata").field("annotations").key(TOPOLOGY_MODE), mode, detail);
+        errors.invalid(&Path::METADATA.field("annotations").key(TOPOLOGY_MODE), mode, detail);
     }
 }
 
@@ -140,7 +140,7 @@ fn check_load_balancer(service: &Object, kind: &str, path: &Path<'_>, errors: &m
             errors.forbidden(&path, ONLY);
         }
         for range in ranges {
-            errors.invalid_each(&path, range, names::cidr(range));
+            errors.check(&path, range, names::cidr);
         }
     }
 
@@ -153,7 +153,7 @@ fn check_load_balancer(service: &Object, kind: &str, path: &Path<'_>, errors: &m
         }
     }
     if let Some(class) = spec.load_balancer_class().filter(|_| balanced) {
-        errors.invalid_each(&path.field("loadBalancerClass"), class, names::qualified_name(class));
+        errors.check(&path.field("loadBalancerClass"), class, names::qualified_name);
     }
 }
 
@@ -169,8 +169,7 @@ fn check_policies(spec: ServiceSpec<'_>, kind: &str, path: &Path<'_>, errors: &m
 
 fn check_ports(ports: List<'_, ServicePort<'_>>, path: &Path<'_>, errors: &mut Errors) {
     let mut port_names = HashSet::new();
-    for (index, port) in ports.iter().enumerate() {
-        let path = path.index(index);
+    for (path, port) in path.items(ports.iter()) {
         let name = port.name();
         if name.is_empty() {
             if ports.len() > 1 {
@@ -179,13 +178,13 @@ fn check_ports(ports: List<'_, ServicePort<'_>>, path: &Path<'_>, errors: &mut E
         } else if port_names.contains(&name) {
             errors.duplicate(&path.field("name"), name);
         } else {
-            errors.invalid_each(&path.field("name"), name, names::dns1123_label(name));
+            errors.check(&path.field("name"), name, names::dns1123_label);
             port_names.insert(name);
         }
         errors.check_port(&path.field("port"), port.port());
         check_choice(port.protocol(), &["SCTP", "TCP", "UDP"], &path.field("protocol"), errors);
         match port.target_port().as_str() {
-            Some(name) => errors.invalid_each(&path.field("targetPort"), name, names::port_name(name)),
+            Some(name) => errors.check(&path.field("targetPort"), name, names::port_name),
             None => errors.check_port(&path.field("targetPort"), port.target_port().as_i64().unwrap_or(0)),
         }
         errors.check_if_set(&path.field("appProtocol"), port.app_protocol(), names::qualified_name);
@@ -216,7 +215,7 @@ fn check_repeated(ports: List<'_, ServicePort<'_>>, path: &Path<'_>, errors: &mu
 pub(super) fn update(new: &Object, old: &Object, errors: &mut Errors) {
     let spec = Service::of(new).spec();
     let old_spec = Service::of(old).spec();
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     if needs_health_check(new) && needs_health_check(old) {
         let before = old_spec.health_check_node_port();
         // One that was made before such ports were given out gets its first.
@@ -246,8 +245,7 @@ pub(super) fn update(new: &Object, old: &Object, errors: &mut Errors) {
 /// What a load balancer reports. The nodes program their rules from it.
 pub(super) fn status(new: &Object, old: &Object, errors: &mut Errors) {
     let stored = Service::of(old).status().load_balancer().ingress();
-    let path = Path::Root.field("status");
-    let path = path.field("loadBalancer");
+    let path = Path::STATUS.field("loadBalancer");
     let path = path.field("ingress");
     let check_type = |service: &Object, errors: &mut Errors| {
         let service = Service::of(service);
@@ -257,8 +255,7 @@ pub(super) fn status(new: &Object, old: &Object, errors: &mut Errors) {
     };
     check_ratcheted(new, old, check_type, errors);
 
-    for (index, point) in Service::of(new).status().load_balancer().ingress().iter().enumerate() {
-        let path = path.index(index);
+    for (path, point) in path.items(Service::of(new).status().load_balancer().ingress().iter()) {
         let (ip, mode, host) = (point.ip(), point.ip_mode(), point.hostname());
         if !stored.iter().any(|stored| stored.ip() == ip) {
             errors.check_unless_empty(&path.field("ip"), ip, names::ip);
@@ -269,7 +266,7 @@ pub(super) fn status(new: &Object, old: &Object, errors: &mut Errors) {
             (_, Some(mode)) => check_choice(mode, &["Proxy", "VIP"], &path.field("ipMode"), errors),
         }
         if !host.is_empty() {
-            errors.invalid_each(&path.field("hostname"), host, names::dns1123_subdomain(host));
+            errors.check(&path.field("hostname"), host, names::dns1123_subdomain);
             // Some resolvers accept an address with leading zeros.
             if host.split('.').count() == 4 && host.split('.').all(|octet| octet.parse::<u8>().is_ok()) {
                 errors.invalid(&path.field("hostname"), host, "must be a DNS name, not an IP address");

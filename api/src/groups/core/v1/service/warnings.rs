@@ -26,7 +26,7 @@ pub(super) fn warnings(service: &Object, warnings: &mut Warnings) {
     if spec.traffic_distribution() == Some("PreferClose") {
         warnings.say("spec.trafficDistribution: \"PreferClose\" is deprecated; use \"PreferSameZone\"");
     }
-    let path = Path::Root.field("spec");
+    let path = Path::SPEC;
     for (list, addresses) in [("clusterIPs", spec.cluster_ips()), ("externalIPs", spec.external_ips())] {
         for (index, address) in addresses.iter().enumerate() {
             warnings.ip(address, &path.field(list).index(index));

@@ -53,7 +53,7 @@ pub(super) fn check(
                 "IPv4" | "IPv6" => {
                     check_address(address, family, &list, index, errors);
                     if reach == Reach::Others && address.parse::<IpAddr>().is_ok() {
-                        errors.invalid_each(&list.index(index), address, names::endpoint_ip(address));
+                        errors.check(&list.index(index), address, names::endpoint_ip);
                     }
                 }
                 "FQDN" => check_domain(address, &list.index(index), errors),
@@ -90,7 +90,7 @@ fn check_domain(name: &str, path: &Path<'_>, errors: &mut Errors) {
         return errors.invalid(path, name, "should be a domain with at least two segments separated by dots");
     }
     for label in name.split('.') {
-        errors.invalid_each(path, label, names::dns1123_label(label));
+        errors.check(path, label, names::dns1123_label);
     }
 }
 

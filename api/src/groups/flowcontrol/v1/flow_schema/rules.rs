@@ -63,12 +63,12 @@ fn check_named(named: ServiceAccountSubject<'_>, kind: &str, path: &Path<'_>, er
         return;
     }
     if !matches!(name, "" | "*") {
-        errors.invalid_each(&path.field("name"), name, names::dns1123_subdomain(name));
+        errors.check(&path.field("name"), name, names::dns1123_subdomain);
     }
     if namespace.is_empty() {
         errors.required(&path.field("namespace"), "must specify namespace for service account");
     } else {
-        errors.invalid_each(&path.field("namespace"), namespace, names::dns1123_label(namespace));
+        errors.check(&path.field("namespace"), namespace, names::dns1123_label);
     }
 }
 

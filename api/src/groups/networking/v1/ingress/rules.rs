@@ -108,7 +108,7 @@ fn check_service(service: IngressServiceBackend<'_>, backend: &Path<'_>, errors:
     match (service.port().name(), service.port().number()) {
         ("", 0) => errors.required(backend, "port name or number is required"),
         ("", number) => errors.check_port(&path.field("number"), number),
-        (name, 0) => errors.invalid_each(&path.field("name"), name, names::port_name(name)),
+        (name, 0) => errors.check(&path.field("name"), name, names::port_name),
         _ => errors.invalid(backend, "", "cannot set both port name & port number"),
     }
 }

@@ -110,8 +110,7 @@ fn check_scale(version: CustomResourceDefinitionVersion<'_>, path: &Path<'_>, er
 }
 
 fn check_columns(version: CustomResourceDefinitionVersion<'_>, path: &Path<'_>, errors: &mut Errors) {
-    for (index, column) in version.additional_printer_columns().iter().enumerate() {
-        let path = path.index(index);
+    for (path, column) in path.items(version.additional_printer_columns().iter()) {
         errors.check_not_empty(&path.field("name"), column.name());
         match column.type_() {
             "" => errors.required(&path.field("type"), format!("must be one of {}", COLUMN_TYPES.join(","))),
@@ -145,8 +144,7 @@ fn check_selectable(
     }
     let schema = Structural::parse(schema);
     let mut known: Vec<&str> = vec![];
-    for (index, text) in fields.iter().map(|field| field.json_path()).enumerate() {
-        let path = path.index(index);
+    for (path, text) in path.items(fields.iter().map(|field| field.json_path())) {
         let at = path.field("jsonPath");
         let selected = match schema.select(text) {
             _ if text.is_empty() => {
