@@ -111,7 +111,7 @@ pub(super) const WRITTEN_BY_KONTIKI: &[(&str, &str, &str)] = &[
     ("kontiki.io/volume", "VolumeAttachment", "The unique name of its volume"),
     ("local.kontiki.io/built-in local.kontiki.io/yielded-default", "StorageClass", "Kontiki has created it; another class is the default"),
     ("local.kontiki.io/candidate-nodes", "PersistentVolume", "The nodes that could have its new data. The scheduler takes them in place of its node affinity"),
-    ("local.kontiki.io/delete local.kontiki.io/report storage.kontiki.io/tasks", "Node", "Its local volumes, and the tasks for them"),
+    ("local.kontiki.io/delete local.kontiki.io/report storage.kontiki.io/tasks", "Node", "Its local volumes at feature level 1. The migration of that data removes them"),
     ("local.kontiki.io/form local.kontiki.io/node local.kontiki.io/size", "VolumeSnapshotContent", "The form, node and size of its data"),
     ("local.kontiki.io/hold", "PersistentVolume", "It is being moved or restored, so no further pod may mount it"),
     ("local.kontiki.io/restoring", "PersistentVolume", "The backup that a VolumeRestore writes into it"),
