@@ -34,7 +34,6 @@ pub(crate) mod namespace_lifecycle;
 mod no_effect;
 mod node_network;
 pub(crate) mod node_restriction;
-pub(crate) mod options;
 pub(crate) mod persistent_volume_claim_resize;
 mod pod_resize;
 pub(crate) mod pod_security;
@@ -87,8 +86,6 @@ pub(crate) struct Change<'a> {
     pub storage: &'a Storage,
     /// How the server is set up.
     pub config: &'a Config,
-    /// The optional plugins, and the addresses that only the master knows.
-    pub options: &'a options::AdmissionOptions,
     /// Who may do what.
     pub authorizer: &'a crate::access::authorization::Authorizer,
     /// Signs tokens.
@@ -163,18 +160,18 @@ impl Change<'_> {
 pub(crate) async fn mutate(change: &Change<'_>, object: &mut Object) -> Result<()> {
     namespace_lifecycle::admit(change).await?;
     limit_ranger::mutate(change, object)?;
-    if change.options.runs("ServiceAccount") {
+    if change.config.admission.runs("ServiceAccount") {
         service_account::admit(change, object).await?;
     }
     node_restriction::admit(change, Some(object))?;
     node_network::pod_cidrs(change, object).await?;
-    if change.options.runs("TaintNodesByCondition") {
+    if change.config.admission.runs("TaintNodesByCondition") {
         taint_nodes_by_condition::admit(change, object);
     }
     priority::admit(change, object).await?;
     default_toleration_seconds::admit(change, object);
     default_storage_class::admit(change, object)?;
-    if change.options.runs("StorageObjectInUseProtection") {
+    if change.config.admission.runs("StorageObjectInUseProtection") {
         storage_object_in_use::admit(change, object);
     }
     runtime_class::admit(change, object).await?;
@@ -185,7 +182,7 @@ pub(crate) async fn mutate(change: &Change<'_>, object: &mut Object) -> Result<(
 
 /// What the server fills in after all mutating admission, so that no policy or webhook can forge or preempt it.
 pub(crate) async fn complete(change: &Change<'_>, object: &mut Object) -> Result<()> {
-    if !change.options.is_standalone() {
+    if !change.config.admission.is_standalone() {
         service_account_token::admit(change, object).await?;
     }
     certificates::mutate(change, object);
@@ -196,7 +193,7 @@ pub(crate) async fn complete(change: &Change<'_>, object: &mut Object) -> Result
 /// Plugins that look at the object as it is about to be stored.
 pub(crate) async fn validate(change: &Change<'_>, object: &Object) -> Result<()> {
     limit_ranger::validate(change, object)?;
-    if change.options.runs("ServiceAccount") {
+    if change.config.admission.runs("ServiceAccount") {
         service_account::limit_secrets(change, object).await?;
     }
     pod_security::admit(change, object)?;
@@ -211,7 +208,7 @@ pub(crate) async fn validate(change: &Change<'_>, object: &Object) -> Result<()>
     pod_resize::admit(change, object).await?;
     role_escalation::admit(change, object).await?;
     policy_params::admit(change, object).await?;
-    if !change.options.is_standalone() {
+    if !change.config.admission.is_standalone() {
         external_ips::admit(change, object).await?;
         fence::admit(change, object)?;
         node_network::admit(change, object).await?;

@@ -11,6 +11,7 @@ use apimachinery::{cidr::Cidr, env::Env};
 
 use crate::config::{dialer::NodeDialer, runtime_config::RuntimeConfig};
 
+pub(crate) mod admission;
 pub(crate) mod dialer;
 pub(crate) mod file;
 pub(crate) mod runtime_config;
@@ -49,6 +50,8 @@ pub struct Config {
     pub retention: Duration,
     /// Which of the built-in kinds are served.
     pub runtime_config: RuntimeConfig,
+    /// The optional admission plugins, and the addresses that admission protects.
+    pub admission: admission::AdmissionOptions,
     /// The time of day and chance.
     pub env: Env,
     /// The way to the nodes.

@@ -28,7 +28,7 @@ mod watch;
 pub use access::audit::{AuditMode, AuditOptions, webhook::AuditWebhookOptions};
 pub use access::authentication::jwt::{AuthenticationOptions, OidcOptions};
 pub use access::authorization::webhook::WebhookOrder;
-pub use admission::options::AdmissionOptions;
+pub use config::admission::AdmissionOptions;
 pub use config::file::ConfigError;
 pub use config::{
     Config, MAX_BODY,
@@ -43,6 +43,6 @@ pub use remote::service_dialer::{
     reviewer::{ReviewVersion, ReviewWebhookOptions},
 };
 pub use request::user::{AUTHENTICATED, Fence, MASTERS, UserInfo};
-pub use start::api_server::{ApiServer, Permission, StartError, router, router_with_admission};
+pub use start::api_server::{ApiServer, Permission, StartError, router};
 pub use start::serve::{Port, serve, serve_tcp};
 pub use watch::source::{SourceEvent, SourceItem};

@@ -3,7 +3,7 @@
 pub(crate) mod metrics;
 
 use std::sync::{
-    Arc, LazyLock, OnceLock,
+    Arc, OnceLock,
     atomic::{AtomicBool, Ordering},
 };
 
@@ -13,19 +13,20 @@ use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
-    access::audit::Auditor,
-    access::authentication::{Authenticator, service_account::TokenKeys},
-    access::authorization::Authorizer,
-    admission::quota::NamespaceLocks,
+    access::{
+        audit::Auditor,
+        authentication::{Authenticator, service_account::TokenKeys},
+        authorization::Authorizer,
+    },
     admission::{
         dynamic::{Dynamic, policy_metrics::PolicyMetrics},
-        options::AdmissionOptions,
+        quota::NamespaceLocks,
     },
     config::Config,
     discovery::custom_resources::CustomResources,
     error::Result,
-    registry::memory::Memory,
     registry::{
+        memory::Memory,
         resource::Resource,
         storage::{
             Storage,
@@ -33,12 +34,8 @@ use crate::{
         },
         timeline::Timeline,
     },
-    remote::aggregation::Aggregation,
-    remote::conversion::Conversions,
-    remote::node_usage::NodeUsage,
-    remote::service_dialer::ServiceDialer,
-    request::flow_control::FlowControl,
-    request::options::ListOptions,
+    remote::{aggregation::Aggregation, conversion::Conversions, node_usage::NodeUsage, service_dialer::ServiceDialer},
+    request::{flow_control::FlowControl, options::ListOptions},
     server::metrics::Metrics,
     watch::{hubs::Hubs, quorum::Lifetime},
 };
@@ -50,7 +47,6 @@ pub(crate) struct Server {
     pub(crate) authenticator: Authenticator,
     pub(crate) authorizer: Authorizer,
     pub(crate) admission: Dynamic,
-    pub(crate) admission_options: OnceLock<AdmissionOptions>,
     pub(crate) policy_metrics: PolicyMetrics,
     pub(crate) keys: Arc<TokenKeys>,
     pub(crate) custom: CustomResources,
@@ -78,11 +74,6 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    pub(crate) fn admission_options(&self) -> &AdmissionOptions {
-        static DEFAULT: LazyLock<AdmissionOptions> = LazyLock::new(AdmissionOptions::default);
-        self.admission_options.get().unwrap_or(&DEFAULT)
-    }
-
     /// A page of a collection. The pods of one node are found through the Node authorizer's index.
     pub(crate) async fn list(
         &self,

@@ -2,8 +2,6 @@
 //!
 //! Nothing here names a controller.
 
-use std::time::Duration;
-
 use apimachinery::env::Env;
 use client::{Identity, Key, Resource};
 use jiff::Timestamp;
@@ -11,7 +9,6 @@ use tokio::time::Instant;
 
 use self::caches::{Cached, Caches};
 use self::plan::Plan;
-use crate::cidr::Cidr;
 
 pub mod caches;
 pub(crate) mod options;
@@ -20,30 +17,6 @@ pub mod plan;
 /// Who all controllers are.
 pub const IDENTITY: Identity =
     Identity { user: "system:kube-controller-manager", component: "kontiki-controller-manager" };
-
-/// The settings that a [`Context`] carries. All others, and any new one, are in [`crate::Options`].
-#[derive(Clone, Debug)]
-pub struct Settings {
-    /// The ranges pods get their addresses from: one, or one of each family. With the prefix of a node's part.
-    pub cluster_cidrs: Vec<(Cidr, u8)>,
-    /// What pods trust: the authority of the API servers, PEM. Empty: not published.
-    pub root_ca_pem: String,
-    /// A node is lost when its Lease has been silent for this long, and most of its observers have missed it for as long.
-    pub node_grace: Duration,
-    /// Pods that do not say how long they tolerate a dead node are evicted after this.
-    pub eviction_after: Duration,
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        Self {
-            cluster_cidrs: Vec::new(),
-            root_ca_pem: String::new(),
-            node_grace: kontiki_api::node_loss::MISSED_AFTER,
-            eviction_after: Duration::from_secs(30),
-        }
-    }
-}
 
 /// A controller: what wakes it, and what it does then.
 pub struct Controller {
@@ -113,8 +86,6 @@ pub struct Context<'a> {
     pub caches: &'a Caches,
     /// Holds the injected bug, if there is one.
     pub env: &'a Env,
-    /// What an operator chose.
-    pub settings: &'a Settings,
     /// The time of day.
     pub now: Timestamp,
     /// The monotonic clock.

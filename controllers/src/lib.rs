@@ -1,6 +1,6 @@
 //! The built-in controllers, one module per upstream controller.
 //!
-//! **`reconcile` is synchronous and pure: it takes a view and returns a [`plan::Plan`]. Only [`runtime`] awaits.** The
+//! **`reconcile` is synchronous and pure: it takes a view and returns a [`plan::Plan`]. Only `runtime` awaits.** The
 //! plan contains all names, numbers and reasons, including the conditions and Events that explain inaction.
 //!
 //! | controller | wakes on | writes |
@@ -97,7 +97,7 @@ pub mod replica_set;
 pub mod replication_controller;
 pub mod resource_claim;
 pub mod root_ca_publisher;
-pub mod runtime;
+mod runtime;
 pub mod service_account;
 pub mod service_account_token;
 pub mod service_cidr;
@@ -109,9 +109,10 @@ mod testing;
 pub mod ttl_after_finished;
 pub mod vac_protection;
 
-pub use framework::{Controller, IDENTITY, Settings, caches, plan};
+pub use framework::options::{FeatureLevel, Options};
+pub use framework::{Controller, IDENTITY, caches, plan};
 pub use registry::ALL;
-pub use runtime::{ClientFactory, Config, Options, register_metrics, run, run_with};
+pub use runtime::{ClientFactory, Config, register_metrics, run};
 
 #[cfg(test)]
 mod tests {

@@ -63,7 +63,7 @@ fn needs_cidr(node: &Node) -> bool {
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let node: Node = context.caches.typed(&NODES, &item.key).filter(needs_cidr)?;
     let taken = context.caches.pod_cidrs();
-    Some(reconcile(&View { node: &node, cluster_cidrs: &context.settings.cluster_cidrs, taken: &taken }))
+    Some(reconcile(&View { node: &node, cluster_cidrs: &context.caches.options().cluster_cidrs, taken: &taken }))
 }
 
 #[cfg(test)]

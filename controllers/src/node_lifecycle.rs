@@ -191,10 +191,10 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let view = View {
         node: &node,
         silent_for: silent_for(context, &entry),
-        grace: context.settings.node_grace,
+        grace: context.caches.options().node_grace,
         pods: &pods,
         taint_age: &taint_age,
-        eviction_after: context.settings.eviction_after,
+        eviction_after: context.caches.options().eviction_after,
         gives_up_named: context.env.has(InjectedBug::GiveUpNamedPods),
         now: context.now,
     };
@@ -241,7 +241,7 @@ fn view_of<'a>(context: &Context<'_>, nodes: &'a [disruption::Observed]) -> disr
     disruption::View {
         nodes,
         watching_for: context.instant.saturating_duration_since(context.watching_since),
-        grace: context.settings.node_grace,
+        grace: context.caches.options().node_grace,
         now: context.now,
     }
 }
@@ -249,7 +249,7 @@ fn view_of<'a>(context: &Context<'_>, nodes: &'a [disruption::Observed]) -> disr
 /// Whether a node is older than this master's start, and has not been heard of since about then.
 fn missed_the_start(context: &Context<'_>, entry: &Cached, node: &Node) -> bool {
     context.caches.first_quorum().zip(node.metadata.creation_timestamp.as_ref()).is_some_and(|(start, created)| {
-        let (age, grace) = (context.now.duration_since(created.0).unsigned_abs(), context.settings.node_grace);
+        let (age, grace) = (context.now.duration_since(created.0).unsigned_abs(), context.caches.options().node_grace);
         age > context.instant.saturating_duration_since(start) + grace && last_heard(context, entry) < start + grace
     })
 }

@@ -125,7 +125,7 @@ fn collect_orphan(context: &Context<'_>, pod: &Pod, entry: &Cached, node: &str) 
 
     if forced_deletion::wants_fence(pod) {
         // The node may have renewed its Lease until it was deleted, which revoked its certificate.
-        await_stop(context, pod, entry, node, fence_wait(context.settings.node_grace))
+        await_stop(context, pod, entry, node, fence_wait(context.caches.options().node_grace))
     } else if context.caches.was_deleted_unreachable(node) {
         // No agent hears of the deletion, so no wait would prove more than the administrator's word.
         remove_orphan(context, pod, node)

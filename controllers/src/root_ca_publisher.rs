@@ -79,7 +79,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let namespace: Namespace = context.caches.typed(&NAMESPACES, &item.key)?;
     let present: Option<ConfigMap> = context.caches.typed(&CONFIG_MAPS, &Key::new(item.key.name.clone(), NAME));
-    let root_ca_pem = &context.settings.root_ca_pem;
+    let root_ca_pem = &context.caches.options().root_ca_pem;
     Some(reconcile(&View { namespace: &namespace, present: present.as_ref(), root_ca_pem }))
 }
 

@@ -21,8 +21,8 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use self::steady_clock::SteadyClock;
-use crate::framework::IDENTITY;
 use crate::framework::caches::Caches;
+use crate::framework::{IDENTITY, options::Options};
 use crate::registry::ALL;
 
 mod acme;
@@ -35,8 +35,6 @@ mod routes;
 mod steady_clock;
 mod worker;
 
-pub use crate::framework::options::{FeatureLevel, Options};
-pub use crate::framework::{Context, Controller, Failure, Item, Occurrence, Settings, Touched, Watch, caches, plan};
 pub use metrics::register_metrics;
 
 /// Gives a client whose writes are refused unless the given term is the current one.
@@ -50,9 +48,7 @@ const CATCH_UP: Duration = Duration::from_secs(5);
 /// After a worker broke: not in a tight loop.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
-/// What connects the controllers to their master: the source of objects, the clients and the leadership.
-///
-/// What an operator chooses is in [`Settings`] and [`Options`].
+/// Everything [`run`] needs.
 #[derive(Clone)]
 pub struct Config {
     /// Feeds the caches.
@@ -65,8 +61,8 @@ pub struct Config {
     pub leadership: watch::Receiver<Option<u64>>,
     /// The name of this master, as the source of Events.
     pub host: String,
-    /// The settings that each reconcile gets. That struct cannot gain fields, so later settings are in [`Options`].
-    pub settings: Settings,
+    /// What an operator has chosen.
+    pub options: Options,
     /// The wall clock and the random numbers. A simulation replaces them, and can plant bugs here.
     pub env: Env,
 }
@@ -75,7 +71,6 @@ pub struct Config {
 struct Acting {
     source: Arc<dyn Source>,
     caches: Caches,
-    settings: Settings,
     env: Env,
     clock: SteadyClock,
     client: kube::Client,
@@ -86,22 +81,17 @@ struct Acting {
 
 /// Runs all controllers until `shutdown`.
 pub async fn run(config: Config, shutdown: CancellationToken) {
-    run_with(config, Options::default(), shutdown).await;
-}
-
-/// As [`run`], with other options than the default ones.
-pub async fn run_with(config: Config, options: Options, shutdown: CancellationToken) {
-    boxed(config, options, shutdown).await;
+    boxed(config, shutdown).await;
 }
 
 /// An `async fn` is compiled in every crate that awaits it; behind this function it is compiled once, here.
 #[inline(never)]
-fn boxed(config: Config, options: Options, shutdown: CancellationToken) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-    Box::pin(run_until(config, options, shutdown))
+fn boxed(config: Config, shutdown: CancellationToken) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+    Box::pin(run_until(config, shutdown))
 }
 
-async fn run_until(config: Config, options: Options, shutdown: CancellationToken) {
-    let caches = Caches::new().with_options(options);
+async fn run_until(config: Config, shutdown: CancellationToken) {
+    let caches = Caches::new().with_options(config.options.clone());
     let mut feeds = JoinSet::new();
     feeds.spawn(caches.clone().run(config.source.clone(), config.reader.clone(), shutdown.clone()).boxed());
     if let Some(quorum) = caches.options().quorum.clone() {
@@ -143,13 +133,11 @@ async fn act(config: &Config, caches: &Caches, term: u64) {
     tracing::info!(term, "controllers started on this leader");
     let client = (config.client_for)(term);
     let watching_since = Mutex::new(Instant::now());
-    let settings = config.settings.clone();
     let env = config.env.clone();
     let clock = SteadyClock::new(env.clone());
     let acting = Acting {
         source: config.source.clone(),
         caches: caches.clone(),
-        settings,
         env,
         clock,
         client: client.clone(),
@@ -250,7 +238,6 @@ mod tests {
             Self {
                 source: Arc::new(client::HttpSource::new(client.clone())),
                 caches: crate::testing::caches(""),
-                settings: Settings::default(),
                 env: Env::real(),
                 clock: SteadyClock::new(Env::real()),
                 client,

@@ -118,7 +118,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let secret: Secret = decode(&SECRETS, &entry).filter(|_| is_for_token(&entry))?;
     let account = annotation(&secret, ACCOUNT).map(|name| Key::new(item.key.namespace.clone(), name))?;
     let account: Option<ServiceAccount> = caches.typed(&SERVICE_ACCOUNTS, &account);
-    let root_ca_pem = &context.settings.root_ca_pem;
+    let root_ca_pem = &context.caches.options().root_ca_pem;
     Some(reconcile(&View { secret: &secret, account: account.as_ref(), root_ca_pem }, item))
 }
 

@@ -15,7 +15,7 @@ use crate::framework::caches::resources as known;
 use crate::framework::caches::{Caches, Served};
 use crate::framework::options::Options;
 use crate::framework::plan::Plan;
-use crate::framework::{Context, Controller, Failure, Item, Settings};
+use crate::framework::{Context, Controller, Failure, Item};
 
 /// The time at which every test happens.
 pub(crate) const NOW: &str = "2026-01-01T00:10:00Z";
@@ -92,10 +92,15 @@ fn reconcile_between(
     caches: &Caches,
     last_failure: Option<Failure>,
 ) -> Plan {
+    let mut caches = caches.clone();
+    configure(&mut caches, |options| {
+        options.cluster_cidrs = vec![("10.244.0.0/22".parse().unwrap(), 24)];
+        options.root_ca_pem = "PEM".to_owned();
+    });
+
     let context = Context {
-        caches,
+        caches: &caches,
         env: &Env::real(),
-        settings: &settings(),
         now: NOW.parse::<Timestamp>().unwrap(),
         instant,
         watching_since,
@@ -114,14 +119,6 @@ pub(crate) fn configure(caches: &mut Caches, change: impl FnOnce(&mut Options)) 
 
 pub(crate) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
-}
-
-pub(crate) fn settings() -> Settings {
-    Settings {
-        cluster_cidrs: vec![("10.244.0.0/22".parse().unwrap(), 24)],
-        root_ca_pem: "PEM".to_owned(),
-        ..Settings::default()
-    }
 }
 
 pub(crate) fn parse_item(item: &str) -> Item {

@@ -33,7 +33,7 @@ mod testing;
 use client::Identity;
 pub use config::SchedulerConfiguration;
 pub use metrics::register_metrics;
-pub use run::{ClientFactory, Config, run, run_with};
+pub use run::{ClientFactory, Config, run};
 
 /// Who the scheduler is.
 pub const IDENTITY: Identity = Identity { user: "system:kube-scheduler", component: "kontiki-scheduler" };

@@ -54,6 +54,8 @@ pub struct Config {
     pub leadership: watch::Receiver<Option<u64>>,
     /// The name of this master, as the source of Events.
     pub host: String,
+    /// The profiles and their plugins.
+    pub configuration: Arc<SchedulerConfiguration>,
     /// The time of day and chance.
     pub env: Env,
 }
@@ -75,27 +77,19 @@ impl Sink for Shared {
     }
 }
 
-/// Schedules pods with the default plugins until `shutdown`.
+/// Schedules pods until `shutdown`.
 pub async fn run(config: Config, shutdown: CancellationToken) {
-    run_with(config, SchedulerConfiguration::default(), shutdown).await;
-}
-
-/// Schedules pods with the given profiles until `shutdown`.
-pub async fn run_with(config: Config, configuration: SchedulerConfiguration, shutdown: CancellationToken) {
-    boxed(config, configuration, shutdown).await;
+    boxed(config, shutdown).await;
 }
 
 /// An `async fn` is compiled in every crate that awaits it; behind this function it is compiled once, here.
 #[inline(never)]
-fn boxed(
-    config: Config,
-    configuration: SchedulerConfiguration,
-    shutdown: CancellationToken,
-) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-    Box::pin(run_until(config, Arc::new(configuration), shutdown))
+fn boxed(config: Config, shutdown: CancellationToken) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+    Box::pin(run_until(config, shutdown))
 }
 
-async fn run_until(config: Config, configuration: Arc<SchedulerConfiguration>, shutdown: CancellationToken) {
+async fn run_until(config: Config, shutdown: CancellationToken) {
+    let configuration = config.configuration.clone();
     let shared = Arc::new(Shared {
         state: Mutex::new(State::new(configuration.clone())),
         wake: Notify::new(),

@@ -15,7 +15,7 @@ pub(super) fn warn(change: &Change<'_>, object: &Object) {
     if change.namespace != NAMESPACE {
         return;
     }
-    match change.options.is_dns_disabled {
+    match change.config.admission.is_dns_disabled {
         false if change.is("", "configmaps") => config_map(change, ConfigMap::of(object)),
         true if change.is("", "services") && change.operation == Operation::Create => service(change, object),
         _ => {}

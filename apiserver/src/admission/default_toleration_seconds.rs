@@ -13,7 +13,7 @@ pub(super) fn admit(change: &Change<'_>, pod: &mut Object) {
     // On an update too: a second apply replaces the whole list, and tolerations may not be removed.
     if change.is("", "pods") {
         let unreachable = change.config.unreachable_toleration_seconds;
-        add(pod, [change.options.not_ready_toleration_seconds.unwrap_or(unreachable), unreachable]);
+        add(pod, [change.config.admission.not_ready_toleration_seconds.unwrap_or(unreachable), unreachable]);
     }
 }
 

@@ -10,7 +10,7 @@ use super::Change;
 use crate::error::Result;
 
 pub(super) fn admit(change: &Change<'_>, service: &Object) -> Result<()> {
-    if !change.is("", "services") || !change.options.deny_service_external_ips {
+    if !change.is("", "services") || !change.config.admission.deny_service_external_ips {
         return Ok(());
     }
     let old = Service::of(change.old).spec().external_ips();

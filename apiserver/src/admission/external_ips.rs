@@ -116,9 +116,11 @@ fn check_ranges(change: &Change<'_>, findings: &mut Findings<'_>) -> Result<()> 
     let services = super::service_address::ranges::all(change)?;
     for address in findings.new.addresses.clone() {
         let what = match () {
-            () if change.options.virtual_address == Some(address) => "the API's virtual address",
+            () if change.config.admission.virtual_address == Some(address) => "the API's virtual address",
             () if services.iter().any(|range| range.contains(address)) => "in the range of Services",
-            () if change.options.pod_cidrs.iter().any(|range| range.contains(address)) => "in the range of pods",
+            () if change.config.admission.pod_cidrs.iter().any(|range| range.contains(address)) => {
+                "in the range of pods"
+            }
             () => continue,
         };
         findings.add(address, is_old, || format!("it is {what}: choose another address"));

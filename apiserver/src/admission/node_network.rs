@@ -120,7 +120,7 @@ pub(super) async fn pod_cidrs(change: &Change<'_>, node: &Object) -> Result<()> 
             return Err(refuse(node, &format!("the pod CIDR {range} overlaps that of node \"{owner}\": {fix}")));
         }
         // Other nodes would route it to this one, and with encryption drop its packets on their own links.
-        let pods = &change.options.pod_cidrs;
+        let pods = &change.config.admission.pod_cidrs;
         if !pods.is_empty() && !pods.iter().any(|all| all.strictly_contains(range)) {
             return Err(refuse(node, &format!("the pod CIDR {range} is not a part of the cluster's range: {fix}")));
         }

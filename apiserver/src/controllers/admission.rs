@@ -34,7 +34,7 @@ async fn run(server: &Server) {
     }
     let mut sources = Vec::new();
     for (index, plural) in RESOURCES.into_iter().enumerate() {
-        let Some(events) = server.hubs.source(GROUP, "v1", plural, Vec::new()) else { return };
+        let Some(events) = server.hubs.source(GROUP, "v1", plural) else { return };
         sources.push(events.map(move |event| (index, event)).boxed());
     }
     let mut batches = select_all(sources).ready_chunks(BATCH);

@@ -35,7 +35,7 @@ type Registered = BTreeMap<String, (Spec, Object)>;
 
 /// Keeps [`Server::aggregation`] as the local replica is, until shutdown.
 pub(crate) async fn follow(server: Arc<Server>) {
-    let Some(events) = server.hubs.source(KIND.group, KIND.version, KIND.plural, Vec::new()) else { return };
+    let Some(events) = server.hubs.source(KIND.group, KIND.version, KIND.plural) else { return };
     let mut events = std::pin::pin!(events);
     let mut front_proxy = server.aggregation.front_proxy.subscribe();
     let mut registered = Registered::new();

@@ -52,7 +52,7 @@ pub(crate) async fn run(server: Arc<Server>) {
 /// The leader's part, for one term.
 async fn act(server: Arc<Server>, fence: Fence) {
     let writer = Writer::new(server.clone(), fence);
-    let has_cluster = !server.admission_options().is_standalone();
+    let has_cluster = !server.config.admission.is_standalone();
     tokio::join!(
         keep_objects(&writer, &server),
         masters::keep_endpoints(&writer, &server),
@@ -132,7 +132,7 @@ fn service(server: &Server) -> Option<Value> {
             "ports": [{ "name": "https", "port": 443, "protocol": "TCP", "targetPort": server.config.port }],
         },
     });
-    let disabled = &server.admission_options().disabled;
+    let disabled = &server.config.admission.disabled;
     if !disabled.is_empty() {
         Service::edit(&mut service).metadata().annotations().insert(repair::DISABLED, disabled.as_str());
     }
@@ -178,7 +178,7 @@ async fn note_ready(server: &Server) {
         let were_there =
             storage.local_uid("scheduling.k8s.io", "priorityclasses", "", "system-node-critical").is_some();
         // A test may use any built-in object in its first request.
-        let there = there && !server.admission_options().is_standalone();
+        let there = there && !server.config.admission.is_standalone();
         if (there || were_there) && server.aggregation.loaded.load(Ordering::Acquire) {
             server.readiness.system_objects.store(true, Ordering::Release);
             return;

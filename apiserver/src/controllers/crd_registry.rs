@@ -134,7 +134,7 @@ pub(crate) fn follow(server: Arc<Server>) -> impl Future<Output = ()> {
 }
 
 async fn follow_stored(server: Arc<Server>, mut registry: Registry) {
-    let Some(events) = server.hubs.source(KIND.group, KIND.version, KIND.plural, Vec::new()) else { return };
+    let Some(events) = server.hubs.source(KIND.group, KIND.version, KIND.plural) else { return };
     let mut events = std::pin::pin!(events.ready_chunks(128));
     loop {
         let batch = tokio::select! {

@@ -16,7 +16,7 @@ const BATCH: usize = 256;
 
 /// Follows one kind until shutdown.
 pub(crate) async fn follow(server: Arc<Server>, kind: ObjectKind) {
-    let Some(events) = server.hubs.source(GROUP, "v1", kind.plural(), Vec::new()) else { return };
+    let Some(events) = server.hubs.source(GROUP, "v1", kind.plural()) else { return };
     let (mut batches, mut objects) = (pin!(events.ready_chunks(BATCH)), Objects::new());
     while let Some(Some(batch)) = server.shutdown.run_until_cancelled(batches.next()).await {
         for event in batch {

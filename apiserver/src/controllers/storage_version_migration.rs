@@ -69,7 +69,7 @@ struct Migrator<'a> {
 
 impl Migrator<'_> {
     async fn keep(&self) {
-        let Some(events) = self.server.hubs.source(KIND.group, KIND.version, KIND.plural, Vec::new()) else { return };
+        let Some(events) = self.server.hubs.source(KIND.group, KIND.version, KIND.plural) else { return };
         let (mut events, mut cursors) = (pin!(events.ready_chunks(128)), Cursors::new());
         while events.next().await.is_some() {
             loop {

@@ -110,7 +110,6 @@ impl<'a> Target<'a> {
         Change {
             storage: &server.storage,
             config: &server.config,
-            options: server.admission_options(),
             authorizer: &server.authorizer,
             keys: &server.keys,
             webhooks: &server.webhooks,

@@ -27,7 +27,7 @@ use crate::{
             rbac::{RoleIndex, RoleKind},
         },
     },
-    admission::{options::AdmissionOptions, quota::NamespaceLocks},
+    admission::quota::NamespaceLocks,
     config::Config,
     controllers::{bootstrap, crd, crd_registry, leading},
     discovery::custom_resources::CustomResources,
@@ -90,19 +90,6 @@ const RBAC: &str = "rbac.authorization.k8s.io";
 
 /// The Kubernetes API over `store`. Starts the server's own tasks; the listener is [`crate::start::serve`].
 pub fn router(store: Store, config: Config) -> Result<ApiServer, StartError> {
-    start(store, config, None)
-}
-
-/// As [`router`], with options that its tasks know from their first write on.
-pub fn router_with_admission(
-    store: Store,
-    config: Config,
-    admission: AdmissionOptions,
-) -> Result<ApiServer, StartError> {
-    start(store, config, Some(admission))
-}
-
-fn start(store: Store, config: Config, admission: Option<AdmissionOptions>) -> Result<ApiServer, StartError> {
     if config.service_cidrs.is_empty() {
         return Err(StartError::NoServiceRange);
     }
@@ -138,7 +125,6 @@ fn start(store: Store, config: Config, admission: Option<AdmissionOptions>) -> R
         aggregation: Aggregation::default(),
         flow_control: FlowControl::new(&mut registry),
         admission: crate::admission::dynamic::Dynamic::default(),
-        admission_options: admission.map(std::sync::OnceLock::from).unwrap_or_default(),
         policy_metrics: crate::admission::dynamic::policy_metrics::PolicyMetrics::register(&mut registry),
         memory: Arc::default(),
         quota_locks: NamespaceLocks::default(),
@@ -155,7 +141,7 @@ fn start(store: Store, config: Config, admission: Option<AdmissionOptions>) -> R
         shutdown,
     }));
     for (at, (kind, plural)) in ROLE_KINDS.into_iter().enumerate() {
-        if let Some(events) = server.local_source(RBAC, "v1", plural) {
+        if let Some(events) = server.0.hubs.source(RBAC, "v1", plural) {
             server.0.tasks.spawn(feed_roles(server.clone(), at, kind, events).boxed());
         }
     }
@@ -172,7 +158,7 @@ fn spawn_tasks(server: &ApiServer) {
         server.0.tasks.spawn(crate::controllers::flow_control::follow(server.0.clone(), kind).boxed());
     }
     server.0.tasks.spawn(crate::controllers::admission::follow(server.0.clone()).boxed());
-    if !server.0.admission_options().is_standalone() {
+    if !server.0.config.admission.is_standalone() {
         server.0.tasks.spawn(crate::controllers::policy_status::run(server.0.clone()).boxed());
         server.0.tasks.spawn(crate::controllers::revoked_nodes::run(server.0.clone()).boxed());
     }
@@ -201,35 +187,16 @@ impl ApiServer {
     /// All objects of a resource and then every change, without a codec; `None` when there is no such resource and
     /// there cannot be one. One that users define may come later, and go again. What is switched off is there all the same:
     /// whoever asks here is part of the control plane.
+    ///
+    /// Those of `known` that are still current are listed without being decoded. [`Self::request_bookmarks`] adds a bookmark.
     pub fn local_source(
-        &self,
-        group: &str,
-        version: &str,
-        plural: &str,
-    ) -> Option<impl Stream<Item = SourceEvent> + Send + use<>> {
-        self.0.hubs.source(group, version, plural, Vec::new())
-    }
-
-    /// As [`Self::local_source`], for a cache that holds `known`: those that are still current are listed without being decoded.
-    pub fn local_source_with(
-        &self,
-        group: &str,
-        version: &str,
-        plural: &str,
-        known: Vec<Arc<apimachinery::stored::StoredObject>>,
-    ) -> Option<impl Stream<Item = SourceEvent> + Send + use<>> {
-        self.0.hubs.source(group, version, plural, known)
-    }
-
-    /// As [`Self::local_source_with`], with the responses to [`Self::request_bookmarks`].
-    pub fn local_source_with_bookmarks(
         &self,
         group: &str,
         version: &str,
         plural: &str,
         known: Vec<Arc<apimachinery::stored::StoredObject>>,
     ) -> Option<impl Stream<Item = SourceItem> + Send + use<>> {
-        self.0.hubs.source_with_bookmarks(group, version, plural, known)
+        self.0.hubs.items(group, version, plural, known)
     }
 
     /// Returns the revision of the local replica. Every local source says when it has told all changes up to it.

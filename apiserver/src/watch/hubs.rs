@@ -71,14 +71,13 @@ impl Hubs {
         group: &str,
         version: &str,
         plural: &str,
-        known: Vec<Arc<StoredObject>>,
     ) -> Option<impl Stream<Item = SourceEvent> + Send + use<>> {
-        let items = self.source_with_bookmarks(group, version, plural, known)?;
+        let items = self.items(group, version, plural, Vec::new())?;
         Some(items.filter_map(|item| ready(item.into_event())))
     }
 
-    /// The same, with the responses to [`Self::request_bookmarks`].
-    pub(crate) fn source_with_bookmarks(
+    /// The events of [`Self::source`] and the responses to [`Self::request_bookmarks`], for a cache that holds `known`.
+    pub(crate) fn items(
         self: &Arc<Self>,
         group: &str,
         version: &str,

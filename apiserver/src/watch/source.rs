@@ -50,7 +50,8 @@ impl SourceItem {
         }))
     }
 
-    pub(super) fn into_event(self) -> Option<SourceEvent> {
+    /// Its event, unless it is a bookmark.
+    pub fn into_event(self) -> Option<SourceEvent> {
         match self {
             Self::Event(event) => Some(event),
             Self::Bookmark(_) => None,

@@ -19,14 +19,13 @@ async fn until(api: &Fixture, path: &str, pointer: &str, expected: Value) {
     .await;
 }
 
-/// A server that gets its options when it has made the Service already.
+/// A server that starts with its options when the Service exists already.
 async fn switched(change: impl FnOnce(&mut AdmissionOptions)) -> Fixture {
     let (api, mut options) = (Fixture::start().await, AdmissionOptions::default());
     until(&api, DNS, "/spec/clusterIP", json!("10.96.0.10")).await;
     change(&mut options);
-    api.server.set_admission(options).unwrap();
-    api.merge(DNS, &json!({ "metadata": { "labels": { "wake": "up" } } })).await;
-    api
+    let restarted = api.restarted(options).await;
+    Fixture { dir: api.dir, ..restarted }
 }
 
 fn coredns(name: &str, address: &str) -> Value {

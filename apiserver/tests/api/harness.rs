@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, io, net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use apimachinery::env::Env;
-use apiserver::{ApiServer, Config, Connection, Fence, MASTERS, NodeDialer, RuntimeConfig, UserInfo};
+use apiserver::{AdmissionOptions, ApiServer, Config, Connection, Fence, MASTERS, NodeDialer, RuntimeConfig, UserInfo};
 use async_trait::async_trait;
 use axum::body::Body;
 use futures_util::StreamExt;
@@ -129,7 +129,7 @@ impl Fixture {
         let dir = tempfile::tempdir().unwrap();
         let store =
             Store::start(store_config(dir.path().join("store"), &Authority::new("store"), MEMBER)).await.unwrap();
-        Self::over(store, dir, RuntimeConfig::parse(switches).unwrap(), None).await
+        Self::over(store, dir, RuntimeConfig::parse(switches).unwrap(), AdmissionOptions::default()).await
     }
 
     /// The masters of a cluster of three. The last has this environment.
@@ -142,29 +142,30 @@ impl Fixture {
             if let Some(first) = masters.first() {
                 first.store.member_add(id, config.name, vec![config.peer_url], vec![config.client_url]).await.unwrap();
             }
-            masters.push(Self::within(env, store, dir, RuntimeConfig::default(), None).await);
+            masters.push(Self::within(env, store, dir, RuntimeConfig::default(), AdmissionOptions::default()).await);
         }
         masters
     }
 
     /// Another server, which learns from the store alone what this one does.
     pub(crate) async fn another(&self) -> Self {
-        Self::over(self.store.clone(), tempfile::tempdir().unwrap(), RuntimeConfig::default(), None).await
+        Self::over(
+            self.store.clone(),
+            tempfile::tempdir().unwrap(),
+            RuntimeConfig::default(),
+            AdmissionOptions::default(),
+        )
+        .await
     }
 
     /// Stops this server, and starts one that has `options` from the beginning.
-    pub(crate) async fn restarted(&self, options: apiserver::AdmissionOptions) -> Self {
+    pub(crate) async fn restarted(&self, options: AdmissionOptions) -> Self {
         self.server.shutdown().await;
-        Self::over(self.store.clone(), tempfile::tempdir().unwrap(), RuntimeConfig::default(), Some(options)).await
+        Self::over(self.store.clone(), tempfile::tempdir().unwrap(), RuntimeConfig::default(), options).await
     }
 
-    async fn over(
-        store: Store,
-        dir: TempDir,
-        runtime_config: RuntimeConfig,
-        options: Option<apiserver::AdmissionOptions>,
-    ) -> Self {
-        Self::within(Env::real(), store, dir, runtime_config, options).await
+    async fn over(store: Store, dir: TempDir, runtime_config: RuntimeConfig, admission: AdmissionOptions) -> Self {
+        Self::within(Env::real(), store, dir, runtime_config, admission).await
     }
 
     async fn within(
@@ -172,7 +173,7 @@ impl Fixture {
         store: Store,
         dir: TempDir,
         runtime_config: RuntimeConfig,
-        options: Option<apiserver::AdmissionOptions>,
+        admission: AdmissionOptions,
     ) -> Self {
         let port = free_address().port();
         let config = Config {
@@ -190,13 +191,11 @@ impl Fixture {
             unreachable_toleration_seconds: Config::UNREACHABLE_TOLERATION_SECONDS,
             retention: Config::RETENTION,
             runtime_config,
+            admission,
             env,
             dialer: Arc::new(Echo),
         };
-        let server = match options {
-            Some(options) => apiserver::router_with_admission(store.clone(), config, options).unwrap(),
-            None => apiserver::router(store.clone(), config).unwrap(),
-        };
+        let server = apiserver::router(store.clone(), config).unwrap();
         let fixture = Self { server, store, dir, port };
         testing::eventually(SOON, async || {
             if fixture.server.is_ready() { Ok(()) } else { Err(fixture.get("/readyz?verbose").await.text()) }

@@ -147,7 +147,7 @@ async fn a_node_takes_no_part_of_the_range_of_another() {
     }
     let mut options = apiserver::AdmissionOptions::default();
     options.pod_cidrs = vec!["10.244.0.0/16".parse().unwrap()];
-    api.server.set_admission(options).unwrap();
+    let api = api.restarted(options).await;
     let outside = as_node(&api, "new", Method::POST, NODES, &node("new", &["192.168.1.0/24"])).await;
     assert!(outside.refusal(403).contains("not a part of the cluster's range"));
     as_node(&api, "one", Method::PATCH, "/api/v1/nodes/one", &node("one", &["10.244.1.0/24"])).await.expect(200);

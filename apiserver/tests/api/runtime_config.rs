@@ -155,9 +155,11 @@ async fn the_control_plane_goes_on_with_what_is_switched_off_for_others() {
     assert_eq!(api.post(path, &config_map("a", "1")).await.code, 404);
     let term = api.store.leadership().borrow().term;
     api.post_fenced(term, path, &config_map("a", "1")).await.expect(201);
-    let source = api.server.local_source("", "v1", "configmaps").unwrap();
+    let source = api.server.local_source("", "v1", "configmaps", Vec::new()).unwrap();
     let mut source = std::pin::pin!(source);
     let first = futures_util::StreamExt::next(&mut source).await.unwrap();
-    let apiserver::SourceEvent::Reset(objects, _) = first else { panic!("a source begins with all there is") };
+    let Some(apiserver::SourceEvent::Reset(objects, _)) = first.into_event() else {
+        panic!("a source begins with all there is")
+    };
     assert!(objects.iter().any(|object| &*object.header().name == "a"));
 }

@@ -21,7 +21,7 @@ async fn an_external_ip_takes_no_port_of_the_cluster_or_of_another_namespace() {
     api.post(SERVICES, &service("early", NODE, 22)).await.expect(201);
     let mut options = AdmissionOptions::default();
     (options.virtual_address, options.pod_cidrs) = ("192.0.2.9".parse().ok(), vec!["10.244.0.0/16".parse().unwrap()]);
-    api.server.set_admission(options).unwrap();
+    let api = api.restarted(options).await;
     let status = json!({ "addresses": [{ "type": "InternalIP", "address": NODE }] });
     let metadata = json!({ "name": "n1", "annotations": { "kontiki.io/network": r#"{"port":20000}"# } });
     api.post("/api/v1/nodes", &json!({ "metadata": metadata })).await.expect(201);
@@ -77,7 +77,7 @@ async fn deny_service_external_ips_allows_only_those_that_a_service_has() {
     api.merge(&path, &addresses(&["192.0.2.1", "192.0.2.2"])).await.expect(200);
     let enabling = |names: [&str; 2]| AdmissionOptions::enabling(&names.map(str::to_owned));
     assert!(enabling(["NodeRestriction", "AlwaysDeny"]).unwrap_err().to_string().contains("no plugin \"AlwaysDeny\""));
-    api.server.set_admission(enabling(["NodeRestriction", "DenyServiceExternalIPs"]).unwrap()).unwrap();
+    let api = api.restarted(enabling(["NodeRestriction", "DenyServiceExternalIPs"]).unwrap()).await;
     let message = api.post(SERVICES, &service("new", "192.0.2.3", 80)).await.refusal(403);
     assert_eq!(message, "services \"new\" is forbidden: Use of external IPs is denied by admission control");
     api.merge(&path, &addresses(&["192.0.2.2"])).await.expect(200);

@@ -222,21 +222,25 @@ async fn caches_in_this_process_get_the_same_objects() {
     use futures_util::StreamExt;
     let api = Fixture::start().await;
     api.post(CONFIG_MAPS, &config_map("x", "1")).await.expect(201);
-    let mut source = std::pin::pin!(api.server.local_source("", "v1", "configmaps").unwrap());
+    let events = |known| {
+        let items = api.server.local_source("", "v1", "configmaps", known).unwrap();
+        items.filter_map(|item| std::future::ready(item.into_event()))
+    };
+    let mut source = std::pin::pin!(events(Vec::new()));
     let Some(SourceEvent::Reset(objects, _)) = source.next().await else { panic!("no reset") };
     assert!(objects.iter().any(|object| &*object.header().name == "x"));
     change(&api, "x", "2").await;
     let Some(SourceEvent::Applied(object)) = source.next().await else { panic!("no change") };
     assert_eq!(&*object.header().name, "x");
     let known = objects.iter().chain([&object]).cloned().collect();
-    let mut again = std::pin::pin!(api.server.local_source_with("", "v1", "configmaps", known).unwrap());
+    let mut again = std::pin::pin!(events(known));
     let Some(SourceEvent::Reset(listed, _)) = again.next().await else { panic!("no reset") };
     assert_eq!(listed.len(), objects.len());
     assert!(listed.iter().any(|listed| std::sync::Arc::ptr_eq(listed, &object)), "the current version is reused");
     api.delete(&config_map_path("x")).await.expect(200);
     let Some(SourceEvent::Deleted(last, gone)) = source.next().await else { panic!("no deletion") };
     assert!(gone > object.revision() && last.revision() == object.revision(), "it went after its last change");
-    assert!(api.server.local_source("", "v1", "nothing").is_none());
+    assert!(api.server.local_source("", "v1", "nothing", Vec::new()).is_none());
 }
 
 #[tokio::test(flavor = "multi_thread")]

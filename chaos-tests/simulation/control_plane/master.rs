@@ -197,9 +197,9 @@ impl Masters {
         self.add_faults(&mut components, &api, &process);
         if self.has_short_times {
             // The flags allow no times as short as these.
-            components.controllers.settings.node_grace = SHORT_GRACE;
-            components.controllers.settings.eviction_after = SHORT_TOLERATION;
-            components.options.unobserved_node_grace = None;
+            components.controllers.options.node_grace = SHORT_GRACE;
+            components.controllers.options.eviction_after = SHORT_TOLERATION;
+            components.controllers.options.unobserved_node_grace = None;
         }
         tokio::spawn(components.run(watch::channel(KEYS.clone()).1, process.end.clone()));
 
@@ -225,7 +225,7 @@ impl Masters {
 
     /// Lets the caches lag, a pause block the requests, and the leader forget heartbeats.
     fn add_faults(&self, components: &mut Components, api: &ApiServer, process: &Process) {
-        let Components { controllers, options, scheduler_client, .. } = components;
+        let Components { controllers, scheduler_client, .. } = components;
         let Process { member, hold, .. } = process;
         let source = controllers.source.clone();
         controllers.source = Arc::new(Late { source, masters: self.clone(), member: *member, hold: hold.clone() });
@@ -236,7 +236,7 @@ impl Masters {
 
         if let Some(forgotten) = self.forgotten.clone() {
             let api = api.clone();
-            options.renewals = Some(Renewals::new(move |node, stored| {
+            controllers.options.renewals = Some(Renewals::new(move |node, stored| {
                 if forgotten.get().is_some_and(|name| *name == node) { stored } else { api.last_renewal(node, stored) }
             }));
         }

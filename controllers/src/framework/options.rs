@@ -2,9 +2,6 @@
 //!
 //! The master fills in [`Options`] and the runtime attaches it to the caches. Watches, `reconcile` functions and the runtime's own
 //! loops all read it there, with `Caches::options`. It does not change during a run; to change it, the master starts a new run.
-//!
-//! A new setting is a field of [`Options`] whose default keeps the previous behaviour. [`super::Settings`] and [`super::Context`]
-//! cannot gain fields, because code outside this crate builds them with struct literals.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -12,14 +9,22 @@ use client::built_in::Disabled;
 use tokio::sync::watch;
 
 use super::caches::Renewals;
-use crate::address_pool;
+use crate::{address_pool, cidr::Cidr};
 
 pub(crate) mod acme;
 pub(crate) mod helm;
 
-/// How the controllers are configured. [`crate::run_with`] takes it.
-#[derive(Clone, Debug, Default)]
+/// How the controllers are configured.
+#[derive(Clone, Debug)]
 pub struct Options {
+    /// The ranges pods get their addresses from: one, or one of each family. With the prefix of a node's part.
+    pub cluster_cidrs: Vec<(Cidr, u8)>,
+    /// What pods trust: the authority of the API servers, PEM. Empty: not published.
+    pub root_ca_pem: String,
+    /// A node is lost when its Lease has been silent for this long, and most of its observers have missed it for as long.
+    pub node_grace: Duration,
+    /// Pods that do not say how long they tolerate a dead node are evicted after this.
+    pub eviction_after: Duration,
     /// Whether this master is in contact with a quorum. Nodes cannot renew their leases without one, so their silence does not
     /// count until it is back.
     pub quorum: Option<watch::Receiver<bool>>,
@@ -44,6 +49,28 @@ pub struct Options {
     pub feature_level: Option<FeatureLevel>,
     /// The names of the only controllers in [`crate::ALL`] that run. The autoscaler and the ACME client then do not run either.
     pub only: Option<&'static [&'static str]>,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            cluster_cidrs: Vec::new(),
+            root_ca_pem: String::new(),
+            node_grace: kontiki_api::node_loss::MISSED_AFTER,
+            eviction_after: Duration::from_secs(30),
+            quorum: None,
+            terminated_pod_gc_threshold: None,
+            disabled: Disabled::default(),
+            load_balancer: address_pool::Options::default(),
+            helm: None,
+            renewals: None,
+            unobserved_node_grace: None,
+            acme: None,
+            has_backup_location: false,
+            feature_level: None,
+            only: None,
+        }
+    }
 }
 
 /// Reads the cluster's feature level from the local replica.

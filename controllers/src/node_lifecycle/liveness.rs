@@ -65,7 +65,7 @@ impl Judgement {
 
 pub(super) fn judge(context: &Context<'_>, entry: &Cached, node: &Node) -> Judgement {
     let name = &*entry.object.header().name;
-    let grace = context.settings.node_grace;
+    let grace = context.caches.options().node_grace;
     let silent_for = silent_for(context, entry);
 
     // The injected bug is hasty: under faults, few leaders last a whole grace period.
@@ -106,7 +106,7 @@ struct Votes {
 
 impl Votes {
     fn count(context: &Context<'_>, node: &str) -> Self {
-        let grace = context.settings.node_grace;
+        let grace = context.caches.options().node_grace;
         let age = |time: Instant| context.instant.saturating_duration_since(time);
 
         let mut votes = Self::default();

@@ -154,7 +154,6 @@ impl Runner {
         let context = Context {
             caches: &acting.caches,
             env: &acting.env,
-            settings: &acting.settings,
             now: acting.clock.now(),
             instant: Instant::now(),
             watching_since: *acting.watching_since.lock(),

@@ -16,7 +16,7 @@ use apiserver::{
 };
 use axum::body::Body;
 use client::{Identity, Selection, Source, SourceEvent, decode};
-use controllers::{ClientFactory, caches::Renewals, runtime::FeatureLevel};
+use controllers::{ClientFactory, FeatureLevel, caches::Renewals};
 use futures_util::{
     FutureExt as _, StreamExt as _,
     future::BoxFuture,
@@ -59,6 +59,15 @@ impl Assembly<'_> {
     /// Starts the API server, which does not listen yet.
     pub fn api_server(&self, keys: &Keys, master_key: [u8; 32], dialer: Arc<dyn NodeDialer>) -> Result<ApiServer> {
         let Self { store, master, args, .. } = *self;
+        let mut admission = AdmissionOptions::enabling(&args.enable_admission_plugins)?;
+        admission.is_dns_disabled = args.disabled().contains(client::built_in::Component::Dns);
+        admission.is_service_proxy_disabled = args.disabled().contains(client::built_in::Component::ServiceProxy);
+        admission.disabled = args.disabled().to_string();
+        admission.virtual_address = args.api_vip;
+        admission.external_address = args.external_address;
+        admission.not_ready_toleration_seconds = Some(args.default_not_ready_toleration_seconds);
+        admission.pod_cidrs = ranges::pods(&master.settings)?.into_iter().map(|(range, _)| range).collect();
+
         let config = apiserver::Config {
             member_id: master.member_id,
             name: master.name.clone(),
@@ -74,21 +83,12 @@ impl Assembly<'_> {
             unreachable_toleration_seconds: args.default_unreachable_toleration_seconds,
             retention: args.auto_compaction_retention,
             runtime_config: RuntimeConfig::parse(&args.runtime_config)?,
+            admission,
             env: self.env.clone(),
             dialer,
         };
 
-        let mut admission = AdmissionOptions::enabling(&args.enable_admission_plugins)?;
-        admission.is_dns_disabled = args.disabled().contains(client::built_in::Component::Dns);
-        admission.is_service_proxy_disabled = args.disabled().contains(client::built_in::Component::ServiceProxy);
-        admission.disabled = args.disabled().to_string();
-        admission.virtual_address = args.api_vip;
-        admission.external_address = args.external_address;
-        admission.not_ready_toleration_seconds = Some(args.default_not_ready_toleration_seconds);
-        admission.pod_cidrs = ranges::pods(&master.settings)?.into_iter().map(|(range, _)| range).collect();
-
-        let started = apiserver::router_with_admission(store.clone(), config, admission);
-        let api = started.context("the API server did not start")?;
+        let api = apiserver::router(store.clone(), config).context("the API server did not start")?;
         args.audit.options(&args.dir)?.map_or(Ok(()), |options| api.enable_audit_log(&options))?;
         args.authentication.options()?.map_or(Ok(()), |options| api.set_authentication(&options))?;
         args.webhooks.apply(&api)?;
@@ -100,16 +100,10 @@ impl Assembly<'_> {
     pub fn components(&self, api: &ApiServer) -> Result<Components> {
         let Self { store, master, args, .. } = *self;
         let (term, acting) = watch::channel(None);
-        let mut controllers = controllers_config(api, acting, &master.name, self.env.clone());
-        controllers.settings.node_grace = args.node_monitor_grace_period.unwrap_or(MISSED_AFTER);
-        for (range, node_prefix) in ranges::pods(&master.settings)? {
-            let range = controllers::cidr::Cidr { address: range.address(), prefix: range.prefix() };
-            controllers.settings.cluster_cidrs.push((range, node_prefix));
-        }
-
         let (available, quorum) = watch::channel(false);
-        let mut options = self.controller_options(api)?;
-        options.quorum = Some(quorum);
+        let options = controllers::Options { quorum: Some(quorum), ..self.controller_options(api)? };
+        let controllers = controllers_config(api, acting, &master.name, options, self.env.clone());
+
         let mut profiles = args.scheduler_config.clone().unwrap_or_default().parsed;
         profiles.set_rebalance_replicas(args.rebalance_replicas);
 
@@ -120,7 +114,7 @@ impl Assembly<'_> {
         let scheduler_client = client_factory(api, &scheduler::IDENTITY);
         let terms = tell_the_acting_term(store.leadership(), term).boxed();
         let availability = tell_availability(Handle::current(), store.quorum(), progress(store), available).boxed();
-        Ok(Components { controllers, options, scheduler_client, profiles, terms, availability })
+        Ok(Components { controllers, scheduler_client, profiles, terms, availability })
     }
 
     fn controller_options(&self, api: &ApiServer) -> Result<controllers::Options> {
@@ -129,11 +123,16 @@ impl Assembly<'_> {
         crate::creation::check_pool(&pool, &[&master.settings.service_cidr, &master.settings.cluster_cidr])?;
 
         let mut options = controllers::Options {
+            node_grace: args.node_monitor_grace_period.unwrap_or(MISSED_AFTER),
             unobserved_node_grace: Some(args.node_monitor_grace_period.unwrap_or(KUBERNETES_GRACE)),
             terminated_pod_gc_threshold: Some(args.terminated_pod_gc_threshold),
             disabled: args.disabled(),
             ..controllers::Options::default()
         };
+        for (range, node_prefix) in ranges::pods(&master.settings)? {
+            let range = controllers::cidr::Cidr { address: range.address(), prefix: range.prefix() };
+            options.cluster_cidrs.push((range, node_prefix));
+        }
         options.load_balancer.pool = pool;
         options.load_balancer.master_ports = vec![master.ports.api, master.ports.client, master.ports.peer];
         options.has_backup_location = args.backup.destination().is_some();
@@ -154,8 +153,6 @@ impl Assembly<'_> {
 pub struct Components {
     /// The scheduler shares the source, the leadership and the environment of the controllers.
     pub controllers: controllers::Config,
-    /// What the flags say about the controllers.
-    pub options: controllers::Options,
     /// Makes the scheduler's client for a term.
     pub scheduler_client: ClientFactory,
     profiles: scheduler::SchedulerConfiguration,
@@ -168,16 +165,18 @@ impl Components {
     pub async fn run(self, mut keys: watch::Receiver<Arc<Keys>>, stop: CancellationToken) -> Result<()> {
         let mut config = self.controllers;
         let controllers::Config { source, leadership, host, env, .. } = config.clone();
-        let scheduler = scheduler::Config { source, client_for: self.scheduler_client, leadership, host, env };
+        let configuration = Arc::new(self.profiles);
+        let scheduler =
+            scheduler::Config { source, client_for: self.scheduler_client, leadership, host, configuration, env };
 
         let mut tasks = JoinSet::new();
-        tasks.spawn(scheduler::run_with(scheduler, self.profiles, stop.clone()).map(Ok).boxed());
+        tasks.spawn(scheduler::run(scheduler, stop.clone()).map(Ok).boxed());
         tasks.spawn(stop.clone().run_until_cancelled_owned(self.terms).map(|ended| ended.unwrap_or(Ok(()))).boxed());
         let controllers = async move {
             // They publish the CAs, so they start again when those change, as they do after a change of leader.
             while !stop.is_cancelled() {
                 let bundle = keys.borrow().cluster_bundle();
-                config.settings.root_ca_pem.clone_from(&bundle);
+                config.options.root_ca_pem.clone_from(&bundle);
                 let stop = stop.child_token();
                 let restart = async {
                     let changed = keys.wait_for(|keys| keys.cluster_bundle() != bundle);
@@ -185,7 +184,7 @@ impl Components {
                         stop.cancel();
                     }
                 };
-                tokio::join!(controllers::run_with(config.clone(), self.options.clone(), stop.clone()), restart);
+                tokio::join!(controllers::run(config.clone(), stop.clone()), restart);
             }
         };
         tasks.spawn(controllers.map(Ok).boxed());
@@ -208,23 +207,29 @@ pub(crate) fn resolvers() -> Vec<IpAddr> {
 /// Runs only the controllers that finish deletions, until `stop`.
 pub(crate) async fn collect_garbage(api: &ApiServer, store: &Store, host: &str, stop: CancellationToken) -> Result<()> {
     let (term, acting) = watch::channel(None);
-    let config = controllers_config(api, acting, host, Env::real());
     let options = controllers::Options {
         only: Some(&["garbage_collector", "namespace", "pv_protection", "pvc_protection", "vac_protection"]),
         ..controllers::Options::default()
     };
+    let config = controllers_config(api, acting, host, options, Env::real());
     let terms = stop.run_until_cancelled(tell_the_acting_term(store.leadership(), term));
-    tokio::join!(controllers::run_with(config, options, stop.clone()), terms).1.unwrap_or(Ok(()))
+    tokio::join!(controllers::run(config, stop.clone()), terms).1.unwrap_or(Ok(()))
 }
 
-fn controllers_config(api: &ApiServer, acting: Term, host: &str, env: Env) -> controllers::Config {
+fn controllers_config(
+    api: &ApiServer,
+    acting: Term,
+    host: &str,
+    options: controllers::Options,
+    env: Env,
+) -> controllers::Config {
     controllers::Config {
         source: Arc::new(LocalSource(api.clone(), Handle::current())),
         reader: client_apart(api, &Handle::current(), &controllers::IDENTITY, None),
         client_for: client_factory(api, &controllers::IDENTITY),
         leadership: acting,
         host: host.to_owned(),
-        settings: controllers::Settings::default(),
+        options,
         env,
     }
 }
@@ -312,9 +317,7 @@ impl Source for LocalSource {
 
     fn relist_and_watch(&self, selection: Selection, known: Vec<Arc<StoredObject>>) -> BoxStream<'static, SourceEvent> {
         let resource = &selection.resource;
-        let Some(items) =
-            self.0.local_source_with_bookmarks(&resource.group, &resource.version, &resource.plural, known)
-        else {
+        let Some(items) = self.0.local_source(&resource.group, &resource.version, &resource.plural, known) else {
             tracing::warn!(%resource, "no such resource to watch");
             return stream::pending().boxed();
         };

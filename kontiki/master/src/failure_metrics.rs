@@ -61,9 +61,12 @@ impl<T> Summaries<T> {
 
     /// Keeps the summaries up to date until the API shuts down.
     async fn follow(&self, api: &ApiServer, group: &str, plural: &str) -> Result<()> {
-        let mut events = pin!(api.local_source(group, "v1", plural).with_context(|| format!("{plural} are unknown"))?);
-        while let Some(event) = events.next().await {
-            self.apply(&event);
+        let items = api.local_source(group, "v1", plural, Vec::new());
+        let mut items = pin!(items.with_context(|| format!("{plural} are unknown"))?);
+        while let Some(item) = items.next().await {
+            if let Some(event) = item.into_event() {
+                self.apply(&event);
+            }
         }
         Ok(())
     }

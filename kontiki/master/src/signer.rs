@@ -60,7 +60,8 @@ struct Due {
 
 impl Signers<'_> {
     async fn keep(&self) {
-        let Some(events) = self.service.api.local_source(GROUP, "v1", PLURAL) else { return };
+        let Some(items) = self.service.api.local_source(GROUP, "v1", PLURAL, Vec::new()) else { return };
+        let events = items.filter_map(|item| std::future::ready(item.into_event()));
         let (mut events, mut queue) = (pin!(events), BTreeMap::<String, Due>::new());
         let due = |object: Arc<StoredObject>| {
             (object.header().name.to_string(), Due { object, at: Instant::now(), pause: FIRST_PAUSE })

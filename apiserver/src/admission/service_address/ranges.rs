@@ -32,7 +32,7 @@ pub(in crate::admission) fn all(change: &Change<'_>) -> Result<Vec<Cidr>> {
 }
 
 fn pod_range_in<'a>(change: &Change<'a>, range: Cidr) -> Option<&'a Cidr> {
-    change.options.pod_cidrs.iter().find(|pods| pods.overlaps(range))
+    change.config.admission.pod_cidrs.iter().find(|pods| pods.overlaps(range))
 }
 
 /// Refuses a ServiceCIDR whose Services would take the addresses of pods.

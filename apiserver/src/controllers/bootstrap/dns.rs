@@ -62,7 +62,7 @@ pub(super) fn changes(server: &Server) -> Changes {
 /// or any.
 pub(super) fn service(server: &Server, former: Option<String>) -> Option<Value> {
     let usual = usual_address(server);
-    if server.admission_options().is_dns_disabled || usual.as_deref().is_some_and(|it| has_stand_in(server, it)) {
+    if server.config.admission.is_dns_disabled || usual.as_deref().is_some_and(|it| has_stand_in(server, it)) {
         return None;
     }
     // It may be deleted before this is written.
@@ -100,7 +100,7 @@ fn has_stand_in(server: &Server, address: &str) -> bool {
 /// Removes the Service with `--disable coredns`, and keeps its slices with `--disable service-proxy`, as long as this master leads.
 pub(super) async fn keep(writer: &Writer, server: &Server) {
     loop {
-        let options = server.admission_options();
+        let options = &server.config.admission;
         let needs_slices = options.is_service_proxy_disabled && !options.is_dns_disabled;
         let sources =
             [key(server, "", "nodes", "", ""), key(server, "discovery.k8s.io", "endpointslices", NAMESPACE, PREFIX)];
@@ -132,7 +132,7 @@ async fn write(writer: &Writer, server: &Server, needs_slices: bool) -> bool {
     });
     let is_local = service.spec().internal_traffic_policy() == Some("Local");
     let request = stored.and_then(|stored| match wanted.is_empty() {
-        _ if is_built_in && server.admission_options().is_dns_disabled => Some(deletion(&stored)),
+        _ if is_built_in && server.config.admission.is_dns_disabled => Some(deletion(&stored)),
         // A server answers only the pods of its own node.
         false if !is_local => Some(policy_change(&stored, "Local")),
         true if is_local && !stale.is_empty() => Some(policy_change(&stored, "Cluster")),

@@ -84,8 +84,8 @@ async fn renew(server: &Server, lease: Option<i64>) -> Result<i64, store::Error>
         name: config.name.clone(),
         address: config.advertise_address,
         port: config.port,
-        virtual_address: server.admission_options().virtual_address,
-        external_address: server.admission_options().external_address,
+        virtual_address: server.config.admission.virtual_address,
+        external_address: server.config.admission.external_address,
     };
     let put = PutRequest {
         key: key(config.member_id).into(),

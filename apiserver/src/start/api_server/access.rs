@@ -1,4 +1,4 @@
-//! Turns on OIDC, the audit log and optional admission plugins of a server. All are for the time before it listens.
+//! Turns on OIDC and the audit log of a server. Both are for the time before it listens.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -13,13 +13,13 @@ use http::HeaderValue;
 
 use super::ApiServer;
 use crate::{
-    access::audit::{self, AuditOptions, Auditor},
-    access::authentication::{impersonation, jwt::AuthenticationOptions},
-    admission::options::AdmissionOptions,
+    access::{
+        audit::{self, AuditOptions, Auditor},
+        authentication::{impersonation, jwt::AuthenticationOptions},
+    },
     config::file::{self, ConfigError},
     registry::random,
-    request::flow_control::connections::Connection,
-    request::info::RequestInfo,
+    request::{flow_control::connections::Connection, info::RequestInfo},
     server::Server,
 };
 
@@ -41,17 +41,9 @@ impl ApiServer {
         Ok(())
     }
 
-    /// Admits requests with these options from now on.
-    ///
-    /// # Errors
-    /// If they have been set before.
-    pub fn set_admission(&self, options: AdmissionOptions) -> Result<(), ConfigError> {
-        self.0.admission_options.set(options).map_err(|_| ConfigError("admission is configured already".to_owned()))
-    }
-
-    /// [`AdmissionOptions::external_address`].
+    /// [`crate::AdmissionOptions::external_address`].
     pub fn external_address(&self) -> Option<IpAddr> {
-        self.0.admission_options().external_address
+        self.0.config.admission.external_address
     }
 
     /// For routes beside [`Self::router`]: where a request came from, if it came through [`crate::start::serve`].

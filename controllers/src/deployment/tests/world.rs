@@ -12,11 +12,13 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::caches::Caches;
 use crate::caches::resources::{DEPLOYMENTS, PODS, REPLICA_SETS};
 use crate::plan::{Action, Plan};
-use crate::runtime::{Context, Item};
-use crate::{Controller, Settings, deployment, replica_set};
+use crate::{Controller, deployment, replica_set};
+use crate::{
+    caches::Caches,
+    framework::{Context, Item},
+};
 
 /// More rounds than any story needs: one that does not come to rest is a bug.
 const ROUNDS_MAX: usize = 50;
@@ -135,7 +137,6 @@ impl World {
         let context = Context {
             caches: &self.caches,
             env: &Env::real(),
-            settings: &Settings::default(),
             now: self.now,
             instant: Instant::now(),
             watching_since: Instant::now(),

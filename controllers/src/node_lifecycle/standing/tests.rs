@@ -8,7 +8,7 @@ use tokio::time::{Instant, advance};
 use crate::framework::Context;
 use crate::framework::caches::{Caches, Renewals};
 use crate::node_lifecycle::CONTROLLER;
-use crate::testing::{NOW, caches, configure, parse_item, see, settings};
+use crate::testing::{NOW, caches, configure, parse_item, see};
 
 const NOTHING: &str = "nothing";
 const SUSPECTED: &str = "suspected";
@@ -80,10 +80,12 @@ impl Cluster {
 
     async fn plan_after(&self, seconds: u64) -> String {
         advance(Duration::from_secs(seconds)).await;
+        let mut caches = self.caches.clone();
+        configure(&mut caches, |options| options.node_grace = self.grace);
+
         let context = Context {
-            caches: &self.caches,
+            caches: &caches,
             env: &apimachinery::env::Env::real(),
-            settings: &crate::Settings { node_grace: self.grace, ..settings() },
             now: NOW.parse().unwrap(),
             instant: Instant::now(),
             watching_since: self.began,

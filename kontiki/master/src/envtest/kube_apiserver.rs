@@ -153,6 +153,7 @@ pub async fn start_store(dir: PathBuf, authorities: &Authorities) -> Result<Stor
 }
 
 fn api_server(args: &KubeApiserverArgs, store: &Store, keys: &Keys, client_ca: String) -> Result<ApiServer> {
+    let admission = AdmissionOptions::enabling(&args.enable_admission_plugins)?;
     let config = apiserver::Config {
         member_id: ID,
         name: NAME.into(),
@@ -171,11 +172,10 @@ fn api_server(args: &KubeApiserverArgs, store: &Store, keys: &Keys, client_ca: S
         unreachable_toleration_seconds: 300,
         retention: apiserver::Config::RETENTION,
         runtime_config: RuntimeConfig::parse(&args.runtime_config)?,
+        admission: admission.standalone(&args.disable_admission_plugins)?,
         env: apimachinery::env::Env::real(),
     };
-    let admission = AdmissionOptions::enabling(&args.enable_admission_plugins)?;
-    let admission = admission.standalone(&args.disable_admission_plugins)?;
-    let api = apiserver::router_with_admission(store.clone(), config, admission)?;
+    let api = apiserver::router(store.clone(), config)?;
     args.audit.options(&std::env::current_dir()?)?.map_or(Ok(()), |options| api.enable_audit_log(&options))?;
     args.authentication.options()?.map_or(Ok(()), |options| api.set_authentication(&options))?;
     args.webhooks.apply(&api)?;

@@ -86,6 +86,7 @@ impl Cluster {
             unreachable_toleration_seconds: 1,
             retention: apiserver::Config::RETENTION,
             runtime_config: apiserver::RuntimeConfig::default(),
+            admission: apiserver::AdmissionOptions::default(),
             env: Env::real(),
             dialer: Arc::new(NoNodes),
         };

@@ -84,8 +84,8 @@ impl Fixture {
     pub(crate) async fn start(node_grace: Duration, nodes: &[&str]) -> Self {
         // The flag allows no grace period as short as those of these tests.
         let set_grace = |components: &mut Components| {
-            components.controllers.settings.node_grace = node_grace;
-            components.options.unobserved_node_grace = None;
+            components.controllers.options.node_grace = node_grace;
+            components.controllers.options.unobserved_node_grace = None;
         };
         Self::start_with(&[], set_grace, nodes).await
     }
@@ -139,7 +139,7 @@ impl Fixture {
         let mut components = assembly.components(&server).unwrap();
         adjust(&mut components);
         let source = components.controllers.source.clone();
-        let renew = components.controllers.settings.node_grace < NODE_GRACE_LONG;
+        let renew = components.controllers.options.node_grace < NODE_GRACE_LONG;
         let stop = CancellationToken::new();
         tokio::spawn(components.run(watch::channel(keys).1, stop.clone()));
 
