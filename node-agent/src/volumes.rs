@@ -71,6 +71,9 @@ pub(crate) enum VolumeError {
     /// A CSI driver has refused a call that must not be repeated as it is.
     #[error("{0}")]
     Refused(String),
+    /// A storage task has failed for a [reason](kontiki_api::reason) that the masters act on.
+    #[error("{message}")]
+    Task { reason: &'static str, message: String },
     /// The agent would have to write more than [`limits`] allows.
     #[error("{what} exceed {mebibytes} MiB: mount fewer keys, or put the data into an image or a claim")]
     TooLarge { what: &'static str, mebibytes: usize },
@@ -91,6 +94,10 @@ pub(crate) fn in_words(error: &kube::Error) -> String {
 }
 
 impl VolumeError {
+    fn reason(&self) -> Option<&'static str> {
+        if let Self::Task { reason, .. } = self { Some(*reason) } else { None }
+    }
+
     fn api(kind: &str, name: &str) -> impl FnOnce(kube::Error) -> Self + use<> {
         let what = format!("{kind} {name:?}");
         move |cause| Self::Api { what, cause }

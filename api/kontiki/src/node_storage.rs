@@ -128,6 +128,9 @@ pub struct Outcome {
     /// Why it has failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// The cause of that error as one word in CamelCase, if it is one that the masters act on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
     /// What has gone wrong without harm to the result.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,

@@ -15,8 +15,6 @@ pub const ROUTE: &str = "/kontiki-volumes/v1/";
 pub const SESSION: &str = "session";
 /// The masters' route that gives administrators the [`Catalog`]. The parameters `namespace` and `claim` narrow it.
 pub const CATALOG: &str = "/kontiki-volume-backups/v1";
-/// A part of the error of every backup that has paused pods for as long as it may, and failed.
-pub const PAUSE_EXCEEDED: &str = "would pause its pods for more than";
 /// How many backups a [`State`] lists.
 pub const LISTED_MAX: usize = 40;
 const SHORT_ID_CHARS: usize = 8;
@@ -116,6 +114,9 @@ pub struct State {
     /// Why the one that is due has not been made.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// The [reason](crate::reason) for that error.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub reason: String,
     /// The request by annotation at the time of that error.
     #[serde(rename = "failedRequest", skip_serializing_if = "String::is_empty")]
     pub failed_request: String,

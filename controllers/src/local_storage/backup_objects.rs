@@ -12,6 +12,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim as Clai
 use kontiki_api::build;
 use kontiki_api::condition::{self, Condition, READY, Status, Time};
 use kontiki_api::local_storage::DRIVER;
+use kontiki_api::reason::{BACKUP_FAILED, BACKUP_FAILURES, BACKUP_LATE};
 use kontiki_api::repository::{Backup, STATE, State};
 use kontiki_api::volume_backup::{
     VolumeBackup, VolumeBackupPolicy, VolumeBackupPolicySpec, VolumeBackupSpec, VolumeBackupStatus, annotation::DAMAGE,
@@ -21,7 +22,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::backup_damage::{SUSPECTED, SUSPICION, Suspicion};
-use super::backup_progress::{LATE, describe};
+use super::backup_progress::describe;
 use super::backup_settings::BackupSettings;
 use super::{about, backup_damage, json_of, volumes::is_large_and_plain};
 use crate::framework::Context;
@@ -33,7 +34,6 @@ use crate::framework::plan::{Action, Concurrency, Deletion, Plan, PlannedRequest
 use crate::meta::{self, at_revision};
 
 pub(super) const FAILED_EVENT: &str = "VolumeBackupFailed";
-pub(super) const FAILED_REASON: &str = "BackupFailed";
 /// The label of the objects that no user has created.
 const MANAGED_BY: (&str, &str) = ("app.kubernetes.io/managed-by", "kontiki");
 /// It leaves room for an ID in an object's name.
@@ -91,7 +91,7 @@ fn ready_of(object: &VolumeBackup) -> Option<&Condition> {
 }
 
 fn has_failed(request: &VolumeBackup) -> bool {
-    ready_of(request).is_some_and(|ready| ready.reason == FAILED_REASON)
+    ready_of(request).is_some_and(|ready| BACKUP_FAILURES.contains(&ready.reason.as_str()))
 }
 
 /// Puts requests into a batch, and tells them how far it has come.
@@ -124,7 +124,7 @@ fn tend_requests(
     }
     let activity = activity_of(context.caches, key);
     let has_recovered = |it: &VolumeBackup| {
-        record.state.error.is_none() && ready_of(it).is_some_and(|ready| ready.message.starts_with(LATE))
+        record.state.error.is_none() && ready_of(it).is_some_and(|ready| ready.reason == BACKUP_LATE)
     };
     let shown = batched.into_iter().filter(|it| !has_failed(it) || has_recovered(it)).take(SHOWING_MAX);
     let running = (PENDING.0, PENDING.1, activity.as_deref().unwrap_or(PENDING.2));
@@ -225,7 +225,7 @@ fn tend_policy(
     let newest = record.as_ref().ok().and_then(|record| record.state.backups.last());
     let (status, reason, message) = match record {
         Err(obstacle) => *obstacle,
-        Ok(Record { state: State { error: Some(error), .. }, .. }) => (Status::False, FAILED_REASON, error.as_str()),
+        Ok(Record { state: State { error: Some(error), .. }, .. }) => (Status::False, BACKUP_FAILED, error.as_str()),
         Ok(Record { is_suspected: true, .. }) => (Status::False, backup_damage::REASON, SUSPECTED),
         Ok(Record { damage: Some(damage), .. }) => (Status::False, backup_damage::REASON, damage.as_str()),
         Ok(_) if !is_scheduled => (Status::True, "NotScheduled", "backups are made only on request"),

@@ -17,8 +17,6 @@ use super::{NodePlan, size};
 use crate::framework::caches::resources::VOLUME_BACKUP_POLICIES;
 use crate::framework::plan::Action;
 
-/// The beginning of the error of a late backup.
-pub(super) const LATE: &str = "the backup is late";
 const WRITE_PERIOD: Duration = Duration::from_secs(10);
 /// A backup is overdue after two intervals, and after this time at the earliest.
 const OVERDUE_AFTER: Duration = Duration::from_secs(1800);
@@ -89,7 +87,7 @@ impl NodePlan<'_> {
             }
         };
         if left == Some(Duration::ZERO) {
-            return Progress::Late(format!("{LATE}{why}"));
+            return Progress::Late(format!("the backup is late{why}"));
         }
         left.into_iter().for_each(|left| self.plan.wake(left));
         verdict

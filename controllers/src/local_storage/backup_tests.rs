@@ -1,7 +1,8 @@
 //! Backups as objects, and default backups.
 
 use kontiki_api::node_storage::BackupTask;
-use kontiki_api::repository::{PAUSE_EXCEEDED, STATE, State};
+use kontiki_api::reason::PAUSE_EXCEEDED;
+use kontiki_api::repository::{STATE, State};
 use kontiki_api::volume_backup::annotation::{EVERY, KEEP, READ_LIVE};
 use serde_json::json;
 
@@ -223,10 +224,10 @@ fn data_that_must_vanish_gets_no_default_backup() {
 
 #[test]
 fn a_failed_default_backup_is_a_problem_and_leaves_the_node_alone_until_the_owner_chooses() {
-    for (error, is_repeated_within_hours) in [("the bucket is full", true), (PAUSE_EXCEEDED, false)] {
+    for (reason, is_repeated_within_hours) in [("BucketFull", true), (PAUSE_EXCEEDED, false)] {
         let (caches, mut claim) = with_location();
         let (key, _) = backup_task(&caches).unwrap();
-        report(&caches, &json!({"outcomes": {key: {"error": error}}}));
+        report(&caches, &json!({"outcomes": {key: {"error": "it has failed", "reason": reason}}}));
         assert_eq!(backup_task(&caches), None);
         assert_eq!(shown(&caches, &VOLUME_BACKUP_POLICIES), ["data  BackupFailed"]);
 
@@ -237,7 +238,7 @@ fn a_failed_default_backup_is_a_problem_and_leaves_the_node_alone_until_the_owne
         state.default_failed = state.default_failed.map(|failed| failed - std::time::Duration::from_hours(2));
         volume["metadata"]["annotations"][STATE] = json!(state).to_string().into();
         update(&caches, volume);
-        assert_eq!(backup_task(&caches).is_some(), is_repeated_within_hours, "{error}");
+        assert_eq!(backup_task(&caches).is_some(), is_repeated_within_hours, "{reason}");
 
         claim["metadata"]["annotations"] = json!({EVERY: "off"});
         update(&caches, claim);

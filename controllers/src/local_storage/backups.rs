@@ -15,14 +15,15 @@ use jiff::Timestamp;
 use kontiki_api::build;
 use kontiki_api::condition::Status;
 use kontiki_api::node_storage::{BackupTask, Outcome, Task};
-use kontiki_api::repository::{LISTED_MAX, PAUSE_EXCEEDED, Repository, STATE, State};
+use kontiki_api::reason::{BACKUP_FAILED, BACKUP_FAILURES, BACKUP_LATE, PAUSE_EXCEEDED};
+use kontiki_api::repository::{LISTED_MAX, Repository, STATE, State};
 use kontiki_api::volume_backup::annotation::{DAMAGE, EVERY, REQUEST};
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use super::backup_damage::{SUSPICION, Suspicion};
-use super::backup_objects::{FAILED_EVENT, FAILED_REASON, next_requests, set_ready, set_saved};
-use super::backup_progress::{LATE, Progress, Schedule, age};
+use super::backup_objects::{FAILED_EVENT, next_requests, set_ready, set_saved};
+use super::backup_progress::{Progress, Schedule, age};
 use super::backup_settings::{BackupSettings, Cause};
 use super::volumes::form_of;
 use super::{NodePlan, about, annotation, backup_damage, patch};
@@ -49,6 +50,19 @@ enum Stage {
     Saved(Outcome, Option<String>),
 }
 
+/// Why a backup has not been made.
+struct Failure {
+    /// One of [`BACKUP_FAILURES`].
+    reason: &'static str,
+    message: String,
+}
+
+impl From<String> for Failure {
+    fn from(message: String) -> Self {
+        Self { reason: BACKUP_FAILED, message }
+    }
+}
+
 /// When the volume was last backed up. Those that have waited longest get their turns first.
 pub(super) fn last_ended(volume: &Value) -> Option<Timestamp> {
     State::parse(annotation(volume, STATE)).ended
@@ -63,11 +77,14 @@ struct Occasion {
     schedule: Option<Schedule>,
 }
 
+fn without_failure(State { ended, request, backups, .. }: State) -> State {
+    State { ended, request, backups, ..State::default() }
+}
+
 /// How long a failed default backup still waits for its next attempt.
 fn back_off(state: &State, every: Duration, now: Timestamp) -> Duration {
     let Some(failed) = state.default_failed else { return Duration::ZERO };
-    let has_paused = state.error.as_ref().is_some_and(|error| error.contains(PAUSE_EXCEEDED));
-    let wait = if has_paused { every } else { DEFAULT_RETRY };
+    let wait = if state.reason == PAUSE_EXCEEDED { every } else { DEFAULT_RETRY };
     wait.saturating_sub(age(now, failed))
 }
 
@@ -85,17 +102,17 @@ impl NodePlan<'_> {
             true => self.run_backup_if_due(volume, &settings, &before, &annotated, cause),
         };
         match &stage {
-            Ok(Stage::Running(Progress::Late(error))) => stage = Err(error.clone()),
+            Ok(Stage::Running(Progress::Late(why))) => stage = Err(Failure { reason: BACKUP_LATE, message: why.clone() }),
             Ok(Stage::Running(_)) => {}
             _ => self.forget_progress(&settings.key()),
         }
 
         let now = self.now;
-        let mut state = State { error: None, failed_request: String::new(), default_failed: None, ..before.clone() };
+        let mut state = without_failure(before.clone());
         let (mut changes, mut event) = (json!({}), None);
         match stage {
             Ok(Stage::NotDue) => {}
-            Ok(Stage::Running(Progress::Moving)) if before.error.as_ref().is_some_and(|it| it.starts_with(LATE)) => {}
+            Ok(Stage::Running(Progress::Moving)) if before.reason == BACKUP_LATE => {}
             // Any other error stays until an attempt has succeeded.
             Ok(Stage::Running(_) | Stage::BackingOff) => return,
             Ok(Stage::Saved(Outcome { mut backups, warning: problem, .. }, damage)) => {
@@ -122,16 +139,16 @@ impl NodePlan<'_> {
                     state.request = annotated;
                 }
             }
-            Err(mut error) => {
+            Err(Failure { reason, message: mut error }) => {
                 if cause == Cause::Default {
                     error += &format!(". This is the default backup: to choose for yourself, set {EVERY} to 1d or off");
                     state.default_failed = Some(now);
                 }
                 self.warn(claim, FAILED_EVENT, error.clone());
                 let answers =
-                    requests.iter().filter_map(|it| set_ready(it, (Status::False, FAILED_REASON, &error), now));
+                    requests.iter().filter_map(|it| set_ready(it, (Status::False, reason, &error), now));
                 self.requests.extend(answers.take(ANSWERS_MAX));
-                (state.error, state.failed_request) = (Some(error), annotated);
+                (state.error, state.reason, state.failed_request) = (Some(error), reason.to_owned(), annotated);
             }
         }
         if state != before {
@@ -149,7 +166,7 @@ impl NodePlan<'_> {
         state: &State,
         request: &str,
         cause: Cause,
-    ) -> Result<Stage, String> {
+    ) -> Result<Stage, Failure> {
         let every = settings.interval()?;
         if cause == Cause::Default {
             // An agent of 0.5.0 would read a directory while it changes.
@@ -180,9 +197,9 @@ impl NodePlan<'_> {
         self.run_backup(volume, settings, Occasion { name, cause, verify: false, schedule })
     }
 
-    fn run_backup(&mut self, volume: &Value, settings: &BackupSettings, occasion: Occasion) -> Result<Stage, String> {
+    fn run_backup(&mut self, volume: &Value, settings: &BackupSettings, occasion: Occasion) -> Result<Stage, Failure> {
         if let Some(loss) = self.loss_of(volume) {
-            return Err(loss);
+            return Err(loss.into());
         }
         let (claim, suspicion) = (settings.key(), Suspicion::parse(annotation(volume, SUSPICION)));
         let namespace = self.caches.get(&NAMESPACES, &Key::new("", claim.namespace.clone()));
@@ -212,9 +229,12 @@ impl NodePlan<'_> {
         let key = storage_tasks::key(LOCAL_OWNER, &task);
         match self.want(task) {
             None => Ok(Stage::Running(self.follow_backup(&claim, &key, schedule))),
-            Some(Outcome { error: Some(error), .. }) => Err(error),
+            Some(Outcome { error: Some(message), reason, .. }) => {
+                let known = BACKUP_FAILURES.into_iter().find(|known| reason.as_deref() == Some(*known));
+                Err(Failure { reason: known.unwrap_or(BACKUP_FAILED), message })
+            }
             Some(outcome) if outcome.backups.is_empty() => {
-                Err(format!("node {} reports no backup: read its log", self.name))
+                Err(format!("node {} reports no backup: read its log", self.name).into())
             }
             Some(outcome) => {
                 let damage = self.report.as_ref().and_then(|report| report.progress.get(&key)?.damage.clone());

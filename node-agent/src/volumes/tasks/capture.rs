@@ -159,9 +159,10 @@ impl Captured {
         };
 
         if !task.may_read_live {
-            return Err(unmet(format!(
+            let message = format!(
                 "{why}. If it holds no database, set {READ_LIVE} to true, and its files are read while pods change them"
-            )));
+            );
+            return Err(VolumeError::Task { reason: kontiki_api::reason::TOO_LARGE_TO_COPY, message });
         }
         self.way = Way::Live;
         self.warning = Some(format!(

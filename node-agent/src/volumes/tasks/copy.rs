@@ -240,8 +240,9 @@ impl<'a> Source<'a> {
         let check = || {
             work.paused.set(began.elapsed());
             work.check()?;
-            pause.check().map_err(|error| {
-                unmet(format!("{error}: {}, or raise the claim's annotation {MAX_PAUSE}", advice(self.volume)))
+            pause.check().map_err(|error| VolumeError::Task {
+                reason: kontiki_api::reason::PAUSE_EXCEEDED,
+                message: format!("{error}: {}, or raise the claim's annotation {MAX_PAUSE}", advice(self.volume)),
             })
         };
         let result = action(&check)?;

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-use kontiki_api::repository::PAUSE_EXCEEDED;
+use kontiki_api::reason::PAUSE_EXCEEDED;
 
 use crate::volumes::VolumeError;
 use crate::volumes::plugins::program::Program;
@@ -87,7 +87,8 @@ impl Pause {
         if Instant::now() < self.end {
             return Ok(());
         }
-        Err(unmet(format!("copying the volume {PAUSE_EXCEEDED} {} s", self.seconds)))
+        let message = format!("copying the volume would pause its pods for more than {} s", self.seconds);
+        Err(VolumeError::Task { reason: PAUSE_EXCEEDED, message })
     }
 }
 

@@ -176,7 +176,8 @@ impl<'a> Writer<'a> {
         let (mut kept, expired) = retention::split(own, new, task);
         let warning = self.delete(&expired).err().map(|error| format!("cannot delete the expired backups: {error}"));
         kept.drain(..kept.len().saturating_sub(LISTED_MAX));
-        Ok(Outcome { error: None, warning: warning.or(clock), backups: kept.iter().map(Snapshot::summary).collect() })
+        let backups = kept.iter().map(Snapshot::summary).collect();
+        Ok(Outcome { warning: warning.or(clock), backups, ..Outcome::default() })
     }
 
     fn judge_earlier(&mut self, new: &Snapshot) -> Result<(), VolumeError> {
