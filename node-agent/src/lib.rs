@@ -36,8 +36,6 @@ pub use base::options::{
 };
 pub use devices::DEVICES_UNAVAILABLE;
 pub use node::image_gc::prune::prune_images;
-pub use node::status::STARTING;
-pub use node::status::plugins::NETWORK_PLUGIN_NOT_READY;
 pub use pod::container_logs::layout::VAR_LOG;
 pub use run::{RunError, clean_up, run, run_with};
 pub use server::ServeError;

@@ -419,7 +419,8 @@ async fn run_pods_to_the_end(
     tokio::join!(run, end);
     if context.options.service.machine_shutdown.is_cancelled() {
         readiness.send_modify(|readiness| {
-            (readiness.runtime, readiness.has_adopted_pods) = (Err(node_shutdown::MESSAGE.to_owned()), false);
+            readiness.runtime = Err(status::Obstacle::Failed(node_shutdown::MESSAGE.to_owned()));
+            readiness.has_adopted_pods = false;
         });
     }
     stop_pods_at_machine_shutdown(&context).await;
@@ -438,7 +439,7 @@ async fn forward_readiness(context: &Context, readiness: &watch::Sender<Readines
     while changes.changed().await.is_ok() {
         let now = changes.borrow_and_update().clone();
         if let Some(owner) = &context.options.service.readiness {
-            owner.send_modify(|known| *known = now.runtime.and(now.network));
+            owner.send_modify(|known| *known = now.runtime.and(now.network).map_err(|why| why.to_string()));
         }
     }
 }

@@ -17,6 +17,8 @@ pub struct Node {
     pub since: String,
     /// Why it is not Ready, in its own words.
     pub reason: String,
+    /// Whether it would be Ready if it had a CNI plugin.
+    pub lacks_only_plugin: bool,
     /// The node's IP address.
     pub address: String,
     /// The range of its pods' addresses.
@@ -136,6 +138,7 @@ pub fn node(object: &Value) -> Node {
         ready: ready.is_some_and(|condition| condition.status() == "True"),
         since: ready.unwrap_or_default().last_transition_time().text().to_owned(),
         reason: ready.map_or("it has not reported", |condition| condition.message()).to_owned(),
+        lacks_only_plugin: ready.is_some_and(|it| it.reason() == kontiki_api::reason::NETWORK_PLUGIN_NOT_READY),
         address: agent_address(object).map_or(String::new(), |address| address.to_string()),
         pod_cidr: node.spec().pod_cidr().to_owned(),
         version: node.status().node_info().kubelet_version().to_owned(),

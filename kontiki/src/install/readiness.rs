@@ -130,14 +130,15 @@ pub(super) async fn node(
         let ready = status.conditions.into_iter().flatten().find(|condition| condition.type_ == "Ready");
         let ready = ready.context("its Node has no status")?;
         let message = ready.message.unwrap_or_default();
+        let reason = ready.reason.unwrap_or_default();
 
         // A CNI plugin and a cloud controller are installed once there is a cluster.
         let spec = found.spec.unwrap_or_default();
-        let lacks_plugin = message.starts_with(node_agent::NETWORK_PLUGIN_NOT_READY);
+        let lacks_plugin = reason == kontiki_api::reason::NETWORK_PLUGIN_NOT_READY;
         let is_tainted = spec.taints.iter().flatten().any(|taint| taint.key == CLOUD_TAINT);
         lack.set(lacks_plugin.then_some(Lack::CniPlugin).or(is_tainted.then_some(Lack::CloudController)));
 
-        if ready.status == "False" && !lacks_plugin && !message.contains(node_agent::STARTING) {
+        if ready.status == "False" && !lacks_plugin && reason != kontiki_api::reason::NODE_STARTING {
             let has_range = spec.pod_cidr.is_some();
             let advice = if has_range { "" } else { " (--cluster-cidr has none left: delete Nodes that are gone)" };
             bail!(Fault(format!("{message}{advice}")));

@@ -49,8 +49,6 @@ const RETRY: Duration = Duration::from_secs(1);
 const START: Duration = Duration::from_secs(30);
 /// The attach controller serves only nodes with this annotation.
 const ATTACHED_BY_CONTROLLER: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
-/// What the message of the Ready condition says of a part of the agent that has no result yet.
-pub const STARTING: &str = "starting";
 
 /// What the Node object is made from.
 #[derive(Clone)]
@@ -71,13 +69,23 @@ pub(crate) struct Inputs {
     pub(crate) oci_runtimes: Vec<String>,
 }
 
+/// What keeps a part of the agent from working.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Obstacle {
+    /// The part has no result yet.
+    #[error("starting")]
+    Starting,
+    #[error("{0}")]
+    Failed(String),
+}
+
 /// What has to work before the node calls itself ready; an entry is what still keeps it from that.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Readiness {
-    pub(crate) runtime: Result<(), String>,
-    pub(crate) network: Result<(), String>,
+    pub(crate) runtime: Result<(), Obstacle>,
+    pub(crate) network: Result<(), Obstacle>,
     /// The CNI plugins, which pods on the host's network do not need.
-    pub(crate) plugins: Result<(), String>,
+    pub(crate) plugins: Result<(), Obstacle>,
     /// Pods of the last agent run. A failure of `runtime` then leaves the node Ready, so that they stay in their Services.
     pub(crate) has_adopted_pods: bool,
     /// Why the node cannot start pods.
@@ -140,14 +148,11 @@ pub(crate) async fn try_register(inputs: &Inputs) -> Result<String, kube::Error>
 
 impl Readiness {
     pub(crate) fn starting() -> Self {
-        let message = || Err(STARTING.to_owned());
-        Self { runtime: message(), network: message(), plugins: Ok(()), has_adopted_pods: false, fault: None }
+        Self { runtime: Err(Obstacle::Starting), network: Err(Obstacle::Starting), plugins: Ok(()), has_adopted_pods: false, fault: None }
     }
 
     fn is_known(&self) -> bool {
-        [&self.runtime, &self.network, &self.plugins]
-            .into_iter()
-            .all(|part| part.as_ref().err().is_none_or(|why| why != STARTING))
+        ![&self.runtime, &self.network, &self.plugins].contains(&&Err(Obstacle::Starting))
     }
 }
 
@@ -393,8 +398,13 @@ fn verdicts(pressures: &Pressures, readiness: &Readiness) -> Vec<Verdict> {
     let missing: Vec<String> = [("runtime", &runtime), ("network", &readiness.network)]
         .into_iter()
         .filter_map(|(what, state)| state.as_ref().err().map(|why| format!("{what}: {why}")))
-        .chain(readiness.plugins.as_ref().err().map(|why| plugins::message(why)))
+        .chain(readiness.plugins.as_ref().err().map(plugins::message))
         .collect();
+    let not_ready = match (&runtime, &readiness.network) {
+        (Ok(()), Ok(())) => kontiki_api::reason::NETWORK_PLUGIN_NOT_READY,
+        _ if !readiness.is_known() => kontiki_api::reason::NODE_STARTING,
+        _ => "KubeletNotReady",
+    };
     let ready = match missing.is_empty() {
         true => Verdict {
             kind: "Ready",
@@ -402,11 +412,11 @@ fn verdicts(pressures: &Pressures, readiness: &Readiness) -> Vec<Verdict> {
             reason: "KubeletReady",
             message: "kubelet is posting ready status".to_owned(),
         },
-        false => Verdict { kind: "Ready", holds: false, reason: "KubeletNotReady", message: missing.join("; ") },
+        false => Verdict { kind: "Ready", holds: false, reason: not_ready, message: missing.join("; ") },
     };
     let network_reason = if readiness.network.is_err() { "NoRouteCreated" } else { "RouteCreated" };
     let network_message =
-        readiness.network.clone().err().unwrap_or_else(|| "the node can give pods a network".to_owned());
+        readiness.network.as_ref().map_or_else(Obstacle::to_string, |()| "the node can give pods a network".to_owned());
     vec![
         Verdict {
             kind: "NetworkUnavailable",
@@ -501,7 +511,7 @@ mod tests {
         let (sender, mut readiness) = watch::channel(Readiness::starting());
         let begun = tokio::time::Instant::now();
         let tell = async {
-            sender.send_modify(|readiness| readiness.network = Err("no range of addresses".to_owned()));
+            sender.send_modify(|readiness| readiness.network = Err(Obstacle::Failed("no range of addresses".to_owned())));
             tokio::time::sleep(Duration::from_millis(300)).await;
             sender.send_modify(|readiness| readiness.runtime = Ok(()));
         };
@@ -547,11 +557,23 @@ mod tests {
                 ("Ready", "True")
             ]
         );
-        let broken = Readiness { runtime: Err("the probe container did not start".into()), ..ready() };
+        let broken = Readiness { runtime: Err(Obstacle::Failed("the probe container did not start".into())), ..ready() };
         let conditions = super::conditions(&[], &Pressures::new(), &broken, now);
         let ready = conditions.iter().find(|condition| condition.type_ == "Ready").unwrap();
         assert_eq!(ready.status, "False");
         assert_eq!(ready.message.as_deref(), Some("runtime: the probe container did not start"));
+    }
+
+    #[test]
+    fn the_reason_tells_a_start_and_a_missing_plugin_from_a_fault() {
+        let failed = || Err(Obstacle::Failed("a pod is not starting".to_owned()));
+        for (readiness, expected) in [
+            (Readiness::starting(), "KubeletStarting"),
+            (Readiness { plugins: failed(), ..ready() }, "NetworkPluginNotReady"),
+            (Readiness { runtime: failed(), plugins: failed(), ..ready() }, "KubeletNotReady"),
+        ] {
+            assert_eq!(verdicts(&Pressures::new(), &readiness).pop().unwrap().reason, expected);
+        }
     }
 
     #[test]

@@ -19,7 +19,7 @@ use super::CHANGES_MAX;
 use super::tasks::Tasks;
 use crate::base::contact::Contact;
 use crate::node::fence::Fences;
-use crate::node::status::Readiness;
+use crate::node::status::{Obstacle, Readiness};
 use crate::pod::table::PodTable;
 use crate::pod_workers::Context;
 
@@ -104,6 +104,7 @@ pub(super) fn start(
 fn start_plugins(tasks: &mut Tasks, context: &Context, readiness: Arc<watch::Sender<Readiness>>) {
     let Context { config, options, recorder, .. } = context;
     let report = move |plugins: Result<(), String>| {
+        let plugins = plugins.map_err(Obstacle::Failed);
         readiness.send_if_modified(|readiness| std::mem::replace(&mut readiness.plugins, plugins) != readiness.plugins);
     };
     tasks.spawn_until_stop("CNI", context.cni.clone().run(&config.node_name, recorder.clone(), Box::new(report)));
@@ -170,6 +171,7 @@ fn start_routes(
 ) {
     let client = &context.config.client;
     let report = move |network: Result<(), String>| {
+        let network = network.map_err(Obstacle::Failed);
         readiness.send_if_modified(|readiness| std::mem::replace(&mut readiness.network, network) != readiness.network);
     };
     let options = &context.options.network;

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::node::health::{self, Subject, Writes};
-use crate::node::status::Readiness;
+use crate::node::status::{Obstacle, Readiness};
 use crate::pod_workers::Context;
 
 /// How long a stopping agent lets a test finish. The next agent removes what an interrupted one leaves.
@@ -50,7 +50,7 @@ impl Subject for Node {
         let container = self_test::once(runtime, images, &config.run_dir).await;
         let is_starting = !self.has_run_container.fetch_or(container.is_ok(), Ordering::Relaxed);
         if is_starting && !options.service.machine_shutdown.is_cancelled() {
-            self.readiness.send_modify(|readiness| readiness.runtime.clone_from(&container));
+            self.readiness.send_modify(|readiness| readiness.runtime = container.clone().map_err(Obstacle::Failed));
         }
         // A disk's fault says more than what it does to the container.
         let result = health::check_disks(config, Writes::All).await.and(container);

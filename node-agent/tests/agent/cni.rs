@@ -78,7 +78,7 @@ fn a_node_waits_for_its_plugins_and_outlasts_their_faults() {
         has_event(&host, "web", "network is not ready").await;
         has_event(&host, NODE, "only if a CNI plugin enforces them").await;
         let reason = || condition(&host, "Ready")["message"].as_str().unwrap_or_default().to_owned();
-        eventually("the kubelet's reason", || reason().starts_with(node_agent::NETWORK_PLUGIN_NOT_READY)).await;
+        eventually("the kubelet's reason", || reason().starts_with("container runtime network not ready")).await;
         eventually("no built-in rules", || !has_own_rules()).await;
 
         let theirs = json!({ "type": "NetworkUnavailable", "status": "True", "reason": "CalicoIsDown" });

@@ -101,7 +101,7 @@ impl Watcher {
                         .with_context(|| format!("{name} is not registered"))?;
                     if !node.ready {
                         let reason = format!("{name} is not Ready: {}", node.reason);
-                        anyhow::ensure!(node.reason.starts_with(node_agent::NETWORK_PLUGIN_NOT_READY), reason);
+                        anyhow::ensure!(node.lacks_only_plugin, reason);
                         waiting.push(reason);
                     }
                 }

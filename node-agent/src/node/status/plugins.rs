@@ -2,13 +2,12 @@
 
 use k8s_openapi::api::core::v1::{NodeCondition, NodeStatus};
 
-/// The kubelet's words. The message of `Ready` begins with them if the node lacks nothing else.
-pub const NETWORK_PLUGIN_NOT_READY: &str =
-    "container runtime network not ready: NetworkReady=false reason:NetworkPluginNotReady";
 const UNAVAILABLE: &str = "NetworkUnavailable";
 
-pub(crate) fn message(why: &str) -> String {
-    format!("{NETWORK_PLUGIN_NOT_READY} message:Network plugin returns error: {why}")
+/// The kubelet's words, which people search for.
+pub(crate) fn message(why: &impl std::fmt::Display) -> String {
+    let state = "container runtime network not ready: NetworkReady=false reason:NetworkPluginNotReady";
+    format!("{state} message:Network plugin returns error: {why}")
 }
 
 /// Without the built-in network, `NetworkUnavailable` belongs to the plugin or to a cloud's route controller. This takes it out of
