@@ -25,6 +25,7 @@ use crate::meta;
 
 mod allocation;
 mod annotations;
+mod migration;
 mod node_addresses;
 mod sharing;
 
@@ -55,11 +56,13 @@ struct Outcome {
     message: String,
     /// It has not got all that it asks for.
     is_lacking: bool,
+    /// It keeps its address although an annotation asks for another: see [`migration`].
+    keeps_address: bool,
 }
 
 impl Outcome {
     fn pending(reason: &'static str, message: String) -> Self {
-        Self { ingress: Vec::new(), reason, message, is_lacking: true }
+        Self { ingress: Vec::new(), reason, message, is_lacking: true, keeps_address: false }
     }
 }
 
@@ -130,19 +133,27 @@ fn endpoints(caches: &Caches, service: &Key) -> Vec<Endpoint> {
 
 /// The write that brings the status to `outcome`, if it differs.
 fn publish(service: &Service, outcome: Outcome, now: Timestamp) -> Option<PlannedRequest> {
-    let Outcome { ingress, reason, message, is_lacking } = outcome;
+    let Outcome { ingress, reason, message, is_lacking, keeps_address } = outcome;
     let ignored = annotations::not_honoured(service);
     let message = ignored.iter().fold(message, |message, sentence| format!("{message}. {sentence}"));
     let truth = if ingress.is_empty() { "False" } else { "True" };
     let former = status::condition(service).filter(|condition| condition.status == truth);
-    if former.is_some_and(|it| it.reason == reason && it.message == message) && status::ingress(service) == ingress {
+    let is_same = former.is_some_and(|it| it.reason == reason && it.message == message);
+    if is_same && status::ingress(service) == ingress && migration::is_marked(service) == keeps_address {
         return None;
     }
     let since =
         former.map_or(now, |condition| condition.last_transition_time.0).strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
     let condition =
         json!({"type": CONDITION, "status": truth, "reason": reason, "message": message, "lastTransitionTime": since});
-    let request = PlannedRequest::from(write_status(service, &ingress, Some(condition)));
+    let mut conditions = vec![condition];
+    if keeps_address {
+        conditions.push(json!({
+            "type": migration::ADDRESS_KEPT, "status": "True", "reason": "AssignedBeforeUpgrade",
+            "message": "The address is older than the support for MetalLB's annotation", "lastTransitionTime": since,
+        }));
+    }
+    let request = PlannedRequest::from(write_status(service, &ingress, conditions));
     if former.is_some_and(|condition| condition.message == message) {
         // Only the nodes have changed.
         return Some(request);
@@ -157,13 +168,13 @@ fn publish(service: &Service, outcome: Outcome, now: Timestamp) -> Option<Planne
 
 /// Removes what this controller has written from a Service that is no longer its own.
 fn withdraw(service: &Service) -> Option<PlannedRequest> {
-    status::condition(service).map(|_| write_status(service, &[], None).into())
+    status::condition(service).map(|_| write_status(service, &[], Vec::new()).into())
 }
 
-fn write_status(service: &Service, ingress: &[LoadBalancerIngress], condition: Option<Value>) -> Action {
+fn write_status(service: &Service, ingress: &[LoadBalancerIngress], own: Vec<Value>) -> Action {
     let present = service.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    let conditions: Vec<Value> =
-        present.filter(|it| it.type_ != CONDITION).map(|it| json!(it)).chain(condition).collect();
+    let foreign = present.filter(|it| it.type_ != CONDITION && it.type_ != migration::ADDRESS_KEPT);
+    let conditions: Vec<Value> = foreign.map(|it| json!(it)).chain(own).collect();
     let (ingress, conditions) =
         (Some(ingress).filter(|it| !it.is_empty()), Some(conditions).filter(|it| !it.is_empty()));
     let patch = json!({"status": {"loadBalancer": {"ingress": ingress}, "conditions": conditions}});

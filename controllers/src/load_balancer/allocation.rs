@@ -12,10 +12,7 @@ use k8s_openapi::api::core::v1::{LoadBalancerIngress, Service};
 
 use super::annotations::{ANNOTATION, METALLB_ADDRESSES, withheld};
 use super::sharing::Sharers;
-use super::{Outcome, Pool, key};
-
-/// A condition whose message begins otherwise is from a release that ignored MetalLB's annotations, or keeps that one's address.
-const ASSIGNED: &str = "Assigned from the pool:";
+use super::{Outcome, Pool, key, migration};
 
 /// A reason and a message.
 pub(super) type Refusal = (&'static str, String);
@@ -73,8 +70,8 @@ fn published(service: &Service) -> Vec<IpAddr> {
 /// Whether MetalLB's annotation would cost a Service the address that it got while the annotation was ignored.
 fn keeps_earlier_address(service: &Service, pool: &Pool) -> bool {
     let (held, native) = (published(service), requested_natively(service));
-    let is_current = status::condition(service).is_some_and(|condition| condition.message.starts_with(ASSIGNED));
-    if is_current || !held.iter().any(|address| pool.is_empty() || pool.contains(*address)) {
+    let is_candidate = migration::may_keep_address(service);
+    if !is_candidate || !held.iter().any(|address| pool.is_empty() || pool.contains(*address)) {
         return false;
     }
     let Ok(native) = native else { return false };
@@ -123,7 +120,7 @@ impl Allocator<'_> {
             }
         }
         let (listed, keeps) = (addresses.join(" and "), keeps_earlier_address(service, self.pool));
-        let mut message = format!("{ASSIGNED} {listed}");
+        let mut message = format!("Assigned from the pool: {listed}");
         if keeps {
             message = format!(
                 "MetalLB's annotation loadBalancerIPs is not honoured, so that the upgrade does not move this Service: \
@@ -142,7 +139,8 @@ impl Allocator<'_> {
             );
         }
         let entry = |ip| LoadBalancerIngress { ip: Some(ip), ip_mode: Some("VIP".to_owned()), ..Default::default() };
-        Outcome { ingress: addresses.into_iter().map(entry).collect(), reason: POOL_ADDRESS, message, is_lacking }
+        let ingress = addresses.into_iter().map(entry).collect();
+        Outcome { ingress, reason: POOL_ADDRESS, message, is_lacking, keeps_address: keeps }
     }
 
     fn choose(&mut self, service: &Service, family: &str, asked: Option<IpAddr>) -> Result<IpAddr, Refusal> {

@@ -133,7 +133,7 @@ fn outcome<'a>(
     let is_lacking = conflict.is_some() || unmet.is_some();
     let message = conflict.unwrap_or_else(|| "Published at the addresses of the ready nodes".to_owned());
     let message = unmet.iter().fold(message, |message, unmet| format!("{message}. {unmet}"));
-    Outcome { ingress, reason: NODE_ADDRESSES, message, is_lacking }
+    Outcome { ingress, reason: NODE_ADDRESSES, message, is_lacking, keeps_address: false }
 }
 
 /// No address can be asked for without a pool. MetalLB's annotation only earns a warning for a Service that has its ports already.

@@ -227,8 +227,14 @@ fn an_upgrade_moves_no_service_that_has_metallb_s_annotation() {
         cluster.annotate("web", json!({name: value}));
         begins(&cluster.shown("web"), "[10.0.0.9] PoolAddress: MetalLB's annotation loadBalancerIPs is not honoured");
     }
+    let mut service = cluster.stored("web");
+    service["status"]["conditions"][0]["message"] = "in other words".into();
+    cluster.store(service);
+    begins(&cluster.shown("web"), "[10.0.0.9] PoolAddress: MetalLB's annotation");
+
     cluster.annotate("web", json!({name: "10.0.0.12", "kontiki.io/load-balancer-ips": "10.0.0.12"}));
     begins(&cluster.shown("web"), "[10.0.0.12] PoolAddress: Assigned");
+    assert!(!cluster.stored("web").to_string().contains(migration::ADDRESS_KEPT));
 
     let cluster = Cluster::new("");
     begins(&cluster.apply("web", &json!({})), "[10.0.0.1, 10.0.0.2]");
