@@ -115,17 +115,13 @@ fn reconcile_with(view: &View<'_>, aggregated: &[AggregatedApi], last_failure: O
 }
 
 /// Whether the API is unavailable and has objects in the namespace. A master that has started since it failed cannot know
-/// that, but can read what an earlier leader found.
+/// that, and assumes so if an earlier leader has found that an API blocks the namespace.
 fn blocks(view: &View<'_>, api: &AggregatedApi) -> bool {
     let has_objects = match api.resources {
         Some(_) => view.contents.iter().any(|content| api.serves(&content.resource)),
-        None => reported(view, DISCOVERY_FAILURE).is_some_and(|message| message.contains(&blocker(api))),
+        None => reported(view, DISCOVERY_FAILURE).is_some(),
     };
     api.error.is_some() && has_objects
-}
-
-fn blocker(api: &AggregatedApi) -> String {
-    format!("APIService {}.{} is unavailable", api.version, api.group)
 }
 
 /// The message of a condition that holds.
@@ -188,7 +184,8 @@ fn report(plan: &mut Plan, view: &View<'_>, name: &str, findings: Findings) {
 type Findings = [(&'static str, bool, &'static str, String); 5];
 
 fn findings(view: &View<'_>, blocking: &[&AggregatedApi], last_failure: Option<&Failure>) -> Findings {
-    let blockers = Vec::from_iter(blocking.iter().map(|api| blocker(api)));
+    let blocker = |api: &&AggregatedApi| format!("APIService {}.{} is unavailable", api.version, api.group);
+    let blockers = Vec::from_iter(blocking.iter().map(blocker));
     let failure = last_failure.filter(|failure| !["Unconfirmed", "Conflict"].contains(&failure.reason.as_str()));
     let instances = |content: &Content| format!("{} has {} resource instances", content.resource, content.count);
     let contents: Vec<String> = view.contents.iter().map(instances).collect();
@@ -367,7 +364,7 @@ status: {phase: Terminating, conditions: [
         let object = "{apiVersion: apps/v1, kind: ReplicaSet, metadata: {name: r, namespace: a}}";
         let told = TERMINATING.replace(
             "'False', reason: ResourcesDiscovered, message: All resources successfully discovered",
-            "'True', reason: DiscoveryFailed, message: APIService v1.apps is unavailable",
+            "'True', reason: DiscoveryFailed, message: in any words",
         );
         for (given, was_seen, is_blocked) in [
             (TERMINATING.to_owned(), true, false),

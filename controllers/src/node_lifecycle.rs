@@ -39,7 +39,7 @@ mod taints;
 
 /// The name in the item that stands for all nodes together; no node has it.
 const ALL_NODES: &str = "";
-const STOPPED: &str = "Kubelet stopped posting node status.";
+const STOPPED: &str = "NodeStatusUnknown";
 /// What a silent agent cannot vouch for.
 const VOUCHED: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"];
 
@@ -88,7 +88,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
 
 /// Makes one move at a time: conditions, then taints, then pods. The next follows when the cache shows the last.
 ///
-/// `why_silent` is the message for the conditions of a lost node.
+/// `why_silent` is the reason for the conditions of a lost node.
 fn decide(view: &View<'_>, judgement: &Judgement, why_silent: &str, mobility: &dyn Fn(&Pod) -> Mobility) -> Plan {
     let mut plan = Plan::default();
     if let Some(delay) = judgement.recheck {
@@ -130,7 +130,11 @@ fn node_changes(view: &View<'_>, liveness: &NodeLiveness) -> Option<serde_json::
 }
 
 /// Everything the agent vouched for becomes unknown. `None`: it is already.
-fn unknown_conditions(view: &View<'_>, message: &str) -> Option<Vec<NodeCondition>> {
+fn unknown_conditions(view: &View<'_>, reason: &str) -> Option<Vec<NodeCondition>> {
+    let message = match reason {
+        disruption::NOT_BACK => "Kubelet has not posted node status since the control plane started.",
+        _ => "Kubelet stopped posting node status.",
+    };
     let before = view.node.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
     let mut conditions = before.clone();
     for kind in VOUCHED {
@@ -138,7 +142,7 @@ fn unknown_conditions(view: &View<'_>, message: &str) -> Option<Vec<NodeConditio
             Some(condition) if condition.status == "Unknown" => {}
             Some(condition) => {
                 condition.status = "Unknown".to_owned();
-                condition.reason = Some("NodeStatusUnknown".to_owned());
+                condition.reason = Some(reason.to_owned());
                 condition.message = Some(message.to_owned());
                 condition.last_transition_time = Some(Time(view.now));
             }

@@ -35,8 +35,8 @@ const UNHEALTHY_MIN: usize = 3;
 const BOOT_PERIODS: u32 = 30;
 /// Kubernetes' pods tolerate a lost node for this long, so a longer grace period does not extend the time to boot.
 const BOOT_TIME_MAX: Duration = Duration::from_secs(300);
-/// The message of the Ready condition of a node that may have lost power together with the masters. Later leaders read it.
-pub(super) const NOT_BACK: &str = "Kubelet has not posted node status since the control plane started.";
+/// The reason of the Ready condition of a node that may have lost power together with the masters. Later leaders read it.
+pub(super) const NOT_BACK: &str = "NodeStatusUnknownSinceStart";
 /// Nodes with this label are evicted from like others, but not counted.
 const EXCLUDED: &str = "node.kubernetes.io/exclude-disruption";
 /// The older label wins, as upstream.
@@ -117,7 +117,7 @@ impl View<'_> {
     /// Whether a lost node was down together with the masters or with all nodes, and these came back a short while ago.
     fn may_be_booting(&self, node: &Node, first_back: &Node) -> bool {
         let Some(lost) = transition(node) else { return false };
-        let with_masters = ready_condition(node).is_some_and(|ready| ready.message.as_deref() == Some(NOT_BACK));
+        let with_masters = ready_condition(node).is_some_and(|ready| ready.reason.as_deref() == Some(NOT_BACK));
         // A node that has joined since is a replacement.
         let is_new = first_back.metadata.creation_timestamp.as_ref().is_some_and(|created| created.0 >= lost);
         let returned = transition(first_back).filter(|returned| *returned > lost).or(with_masters.then_some(lost));

@@ -224,7 +224,8 @@ async fn a_node_that_is_missing_since_the_masters_started_says_so() {
         let caches = caches(&node("True", "").replace("{name: n1}", &metadata));
         caches.set_first_quorum(start);
         let plan = crate::testing::plan_after(10, &caches, &CONTROLLER, "nodes n1").to_string();
-        assert!(plan.contains(if expected { super::disruption::NOT_BACK } else { super::STOPPED }), "{plan}");
+        assert!(plan.contains(super::STOPPED), "{plan}");
+        assert_eq!(plan.contains(super::disruption::NOT_BACK), expected, "{plan}");
     }
 }
 

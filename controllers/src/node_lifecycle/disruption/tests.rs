@@ -31,10 +31,10 @@ fn node(name: usize, zone: usize, letter: char) -> Observed {
         'A' | 'M' => "00:04:00",
         _ => "00:00:00",
     });
-    let (created, message) = ((letter == 'j').then_some(&since), matches!(letter, 'm' | 'M').then_some(NOT_BACK));
+    let (created, reason) = ((letter == 'j').then_some(&since), matches!(letter, 'm' | 'M').then_some(NOT_BACK));
     let node = json!({
         "metadata": {"name": name.to_string(), "labels": labels, "creationTimestamp": created}, "spec": {"taints": taints},
-        "status": {"conditions": [{"type": "Ready", "status": ready, "lastTransitionTime": since, "message": message}]},
+        "status": {"conditions": [{"type": "Ready", "status": ready, "lastTransitionTime": since, "reason": reason}]},
     });
     let silent_for = Duration::from_secs(if letter == 'l' { 7 } else { 1 });
     Observed { node: serde_json::from_value(node).unwrap(), silent_for }
