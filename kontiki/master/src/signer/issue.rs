@@ -36,18 +36,6 @@ pub(super) enum Refusal {
     Retry(anyhow::Error),
 }
 
-impl From<String> for Refusal {
-    fn from(message: String) -> Self {
-        Self::Invalid(message)
-    }
-}
-
-impl From<anyhow::Error> for Refusal {
-    fn from(error: anyhow::Error) -> Self {
-        Self::Retry(error)
-    }
-}
-
 /// The certificate, PEM.
 pub(super) async fn issue(
     service: &JoinService,
@@ -55,53 +43,54 @@ pub(super) async fn issue(
     csr: Csr<'_>,
     longest: Duration,
 ) -> Result<String, Refusal> {
-    let request = parse(csr)?;
+    let request = parse(csr).map_err(Refusal::Invalid)?;
     let usages = csr.spec().usages().to_vec();
-    signer.check(&request, &usages)?;
-    service.store.read_index().await.context("no quorum")?;
+    signer.check(&request, &usages).map_err(Refusal::Invalid)?;
+    service.store.read_index().await.context("no quorum").map_err(Refusal::Retry)?;
     let view = service.store.view();
     if view.get(format!("{}{}", revocation::KEYS, request.key_id).as_bytes()).is_some() {
-        return Err("the request's key is revoked: make a new key".to_owned().into());
+        return Err(Refusal::Invalid("the request's key is revoked: make a new key".to_owned()));
     }
     check_names(service, &view, &request)?;
-    let authority = Authority::from_pair(service.keys().for_clients().cluster.clone())?;
+    let authority = Authority::from_pair(service.keys().for_clients().cluster.clone()).map_err(Refusal::Retry)?;
     let seconds = csr.spec().expiration_seconds().and_then(|seconds| u64::try_from(seconds).ok());
     let asked = seconds.map_or(longest, Duration::from_secs);
-    let mut validity = validity(&authority, asked.min(longest))?;
+    let mut validity = validity(&authority, asked.min(longest)).map_err(Refusal::Retry)?;
     let key = revocation::name_row(&request.common_name);
     let row = view.get(key.as_bytes());
-    let record = row.as_ref().map(records::revocation).transpose()?;
+    let record = row.as_ref().map(records::revocation).transpose().map_err(Refusal::Retry)?;
     let mut txn = records::txn(vec![records::unchanged(&key, row.as_ref())], Vec::new());
     if let Some((revoked_at, row)) = record.as_ref().and_then(|record| record.revoked_at).zip(row.as_ref()) {
         check_made_after(csr, &view, revoked_at, row.mod_revision)?;
         if signer == Signer::Client {
             // Revocation goes by this time. Exempting the key instead would bring back its revoked certificates.
-            validity.from = validity.from.max(after(revoked_at)?);
+            validity.from = validity.from.max(after(revoked_at).map_err(Refusal::Retry)?);
         }
     }
     if let Some(name) = request.common_name.strip_prefix(NODE_PREFIX) {
         if signer == Signer::KubeletClient {
-            kontiki_host::machine::check_name(name).map_err(|error| format!("{error:.512}"))?;
+            kontiki_host::machine::check_name(name).map_err(|error| Refusal::Invalid(format!("{error:.512}")))?;
         }
         let object = format!("{NODE_OBJECTS}{name}");
         let node = view.get(object.as_bytes());
         let is_requester = csr.spec().username() == request.common_name;
         let state = NodeState { record, has_object: node.is_some(), is_requester };
         txn.compare.extend(node.is_none().then(|| records::unchanged(&object, None)));
-        txn.success
-            .extend(rules::node_row(signer, name, &request.key_id, state)?.map(|it| records::put(&key, it.encode())));
-        let issuer = kontiki_pki::certificate(authority.cert())?.key;
+        let node_row = rules::node_row(signer, name, &request.key_id, state).map_err(Refusal::Invalid)?;
+        txn.success.extend(node_row.map(|it| records::put(&key, it.encode())));
+        let issuer = kontiki_pki::certificate(authority.cert()).map_err(Refusal::Retry)?.key;
         let names = request.dns_names.iter().map(|name| serving_names::canonical(name));
         let addresses = request.addresses.iter().map(|address| address.to_canonical().to_string());
         for given in names.chain(addresses).collect::<std::collections::BTreeSet<String>>() {
-            txn.success.push(serving_names::record(&given, name, &issuer)?);
+            txn.success.push(serving_names::record(&given, name, &issuer).map_err(Refusal::Retry)?);
         }
     }
     drop(view);
-    if !service.store.txn(txn, Proposal::default()).await.context("the store refused a write")?.succeeded {
-        return Err(anyhow::anyhow!("{} has changed meanwhile", request.common_name).into());
+    let written = service.store.txn(txn, Proposal::default()).await.context("the store refused a write");
+    if !written.map_err(Refusal::Retry)?.succeeded {
+        return Err(Refusal::Retry(anyhow::anyhow!("{} has changed meanwhile", request.common_name)));
     }
-    Ok(authority.sign_requested(&request, &usages, validity)?)
+    authority.sign_requested(&request, &usages, validity).map_err(Refusal::Retry)
 }
 
 fn validity(authority: &Authority, lifetime: Duration) -> anyhow::Result<Validity> {
@@ -121,7 +110,7 @@ fn after(revoked_at: i64) -> anyhow::Result<Timestamp> {
 }
 
 /// A request that was pending at a revocation may be the thief's.
-fn check_made_after(csr: Csr<'_>, view: &View, revoked_at: i64, revision: i64) -> Result<(), String> {
+fn check_made_after(csr: Csr<'_>, view: &View, revoked_at: i64, revision: i64) -> Result<(), Refusal> {
     let created = csr.metadata().creation_timestamp().as_time();
     let row = view.get(format!("{REQUESTS}{}", csr.metadata().name()).as_bytes());
     if created.is_some_and(|time| time.as_second() > revoked_at)
@@ -129,32 +118,34 @@ fn check_made_after(csr: Csr<'_>, view: &View, revoked_at: i64, revision: i64) -
     {
         return Ok(());
     }
-    Err("the subject was revoked after this request was made: make a new key and a new request".to_owned())
+    let message = "the subject was revoked after this request was made: make a new key and a new request";
+    Err(Refusal::Invalid(message.to_owned()))
 }
 
 /// Clients trust the CA for masters and nodes, so a certificate has no name of a master or of another node.
 fn check_names(service: &JoinService, view: &View, request: &Requested) -> Result<(), Refusal> {
     if request.dns_names.len() + request.addresses.len() > NAMES_MAX {
-        return Err(format!("a certificate has at most {NAMES_MAX} DNS names and IP addresses").into());
+        return Err(Refusal::Invalid(format!("a certificate has at most {NAMES_MAX} DNS names and IP addresses")));
     }
-    let reserved = Reserved::of(service)?;
-    let passes_for = |name: &str, whom: &str| format!("the subjectAltName {name} would pass for {whom}: leave it out");
+    let reserved = Reserved::of(service).map_err(Refusal::Retry)?;
+    let passes_for = |name: &str, whom: &str| Refusal::Invalid(format!("the subjectAltName {name} would pass for {whom}: leave it out"));
     if let Some(address) = request.addresses.iter().find(|address| reserved.has_address(**address)) {
-        return Err(passes_for(&address.to_string(), "a master").into());
+        return Err(passes_for(&address.to_string(), "a master"));
     }
-    let rows = view.prefix(NODE_OBJECTS.as_bytes(), b"", usize::MAX, 0).context("cannot list the nodes")?.kvs;
+    let rows = view.prefix(NODE_OBJECTS.as_bytes(), b"", usize::MAX, 0).context("cannot list the nodes");
+    let rows = rows.map_err(Refusal::Retry)?.kvs;
     let nodes: Vec<String> = rows.iter().map(|row| records::name_of(row, NODE_OBJECTS)).collect();
     let own = request.common_name.strip_prefix(NODE_PREFIX);
     for given in &request.dns_names {
         let name = serving_names::canonical(given);
         if !apimachinery::names::search_domain(name.strip_prefix("*.").unwrap_or(&name)).is_empty() {
-            return Err(format!("the subjectAltName {given:.256} is not a DNS name").into());
+            return Err(Refusal::Invalid(format!("the subjectAltName {given:.256} is not a DNS name")));
         }
         if reserved.is_covered_by(&name) {
-            return Err(passes_for(given, "a master").into());
+            return Err(passes_for(given, "a master"));
         }
         if let Some(node) = nodes.iter().find(|node| Some(node.as_str()) != own && serving_names::covers(&name, node)) {
-            return Err(passes_for(given, &format!("node {node}")).into());
+            return Err(passes_for(given, &format!("node {node}")));
         }
     }
     Ok(())
