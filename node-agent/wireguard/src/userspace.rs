@@ -38,8 +38,16 @@ pub enum Request {
     Set(Change),
 }
 
-/// The state after a [`Request::Get`], nothing after a [`Request::Set`], or why the request failed.
-pub type Response = Result<Option<State>, String>;
+/// The response to a [`Request`]. A process may be older or newer than its agent, so the names of the variants stay.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Response {
+    /// The state after a [`Request::Get`], and nothing after a [`Request::Set`].
+    Ok(Option<State>),
+    /// Another socket has the device's UDP port.
+    PortInUse,
+    /// Why the request has failed otherwise.
+    Err(String),
+}
 
 struct Process {
     tun: Arc<SyncDevice>,
@@ -106,11 +114,17 @@ impl Process {
         client.set_read_timeout(Some(CLIENT_TIMEOUT))?;
         client.set_write_timeout(Some(CLIENT_TIMEOUT))?;
         for line in BufReader::new(client.take(REQUEST_BYTES_MAX)).lines() {
-            let response: Response = match serde_json::from_str(&line?) {
-                Ok(Request::Get) => Ok(Some(self.engine.get().map(|engine| engine.state()).unwrap_or_default())),
-                Ok(Request::Set(change)) => self.set(change).map(|()| None).map_err(|error| error.to_string()),
+            let response = match serde_json::from_str(&line?) {
+                Ok(Request::Get) => {
+                    Response::Ok(Some(self.engine.get().map(|engine| engine.state()).unwrap_or_default()))
+                }
+                Ok(Request::Set(change)) => match self.set(change) {
+                    Ok(()) => Response::Ok(None),
+                    Err(error) if error.kind() == io::ErrorKind::AddrInUse => Response::PortInUse,
+                    Err(error) => Response::Err(error.to_string()),
+                },
                 // The parser's own text could quote the key.
-                Err(error) => Err(format!("the request is not understood, at column {}", error.column())),
+                Err(error) => Response::Err(format!("the request is not understood, at column {}", error.column())),
             };
             let mut line = serde_json::to_vec(&response)?;
             line.push(b'\n');

@@ -115,7 +115,11 @@ impl Process {
             stream.write_all(&line).await?;
             line.clear();
             BufReader::new(stream).read_until(b'\n', &mut line).await?;
-            serde_json::from_slice::<Response>(&line)?.map_err(io::Error::other)
+            match serde_json::from_slice::<Response>(&line)? {
+                Response::Ok(state) => Ok(state),
+                Response::PortInUse => Err(io::Error::from(io::ErrorKind::AddrInUse)),
+                Response::Err(why) => Err(io::Error::other(why)),
+            }
         };
         timeout(RESPONSE_MAX, exchange).await?
     }

@@ -309,8 +309,12 @@ impl Mesh {
 }
 
 fn explain(error: &NetworkError, id: Id, base: u16) -> String {
-    // It comes from the kernel or, as text, from the process.
-    if error.to_string().contains("already in use") || error.to_string().contains("Address in use") {
+    let is_port_in_use = match error {
+        NetworkError::Io(error) => error.kind() == io::ErrorKind::AddrInUse,
+        NetworkError::Netlink(error) => linux::netlink::is_errno(error, nix::errno::Errno::EADDRINUSE),
+        NetworkError::Address(_) => false,
+    };
+    if is_port_in_use {
         let port = id.port(base);
         return format!(
             "UDP port {port} is in use: stop the program that has it, or give this agent another --wireguard-port"
