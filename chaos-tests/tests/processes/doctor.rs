@@ -62,7 +62,11 @@ pub(crate) fn finds_planted_faults(cluster: &Cluster) {
     plant(cluster, "w2", "forward", &format!("ip saddr {w1} meta length > 1000 drop"));
     plant(cluster, "w1", "input", "udp dport 10053 drop");
     fs::write(cluster.dir().join("hosts/w2/clock"), "600000").expect("the host has a directory");
-    let expected = ["clocks: node w2 is ", "traffic: w1 -> w2: small packets arrive", "dns: w1: queries"];
+    let expected = [
+        "clocks: node w2 is ",
+        "traffic: w1 -> w2: pod traffic fails: small packets arrive",
+        "dns: w1: pods resolve no names: queries",
+    ];
     fails_with(cluster, &expected);
     let why = cluster.kontiki_said("why", &[]);
     assert!(why.code == Some(1) && why.out.contains("cluster/clocks: node w2 is "), "{}", why.all());
@@ -70,7 +74,10 @@ pub(crate) fn finds_planted_faults(cluster: &Cluster) {
     fs::remove_file(cluster.dir().join("hosts/w2/clock")).expect("it was written");
     plant(cluster, "w2", "forward", &format!("ip saddr {w1} drop"));
     plant(cluster, "w1", "input", "accept");
-    fails_with(cluster, &["traffic: w1 -> w2: no response", "traffic: w2 -> w1: no response"]);
+    fails_with(
+        cluster,
+        &["traffic: w1 -> w2: pod traffic fails: no response", "traffic: w2 -> w1: pod traffic fails: no response"],
+    );
 
     // A closed port is no fault: the master reaches the agent through its tunnel.
     plant(cluster, "w2", "input", "tcp dport 10250 reject with tcp reset");

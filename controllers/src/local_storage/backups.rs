@@ -102,7 +102,9 @@ impl NodePlan<'_> {
             true => self.run_backup_if_due(volume, &settings, &before, &annotated, cause),
         };
         match &stage {
-            Ok(Stage::Running(Progress::Late(why))) => stage = Err(Failure { reason: BACKUP_LATE, message: why.clone() }),
+            Ok(Stage::Running(Progress::Late(why))) => {
+                stage = Err(Failure { reason: BACKUP_LATE, message: why.clone() })
+            }
             Ok(Stage::Running(_)) => {}
             _ => self.forget_progress(&settings.key()),
         }
@@ -145,8 +147,7 @@ impl NodePlan<'_> {
                     state.default_failed = Some(now);
                 }
                 self.warn(claim, FAILED_EVENT, error.clone());
-                let answers =
-                    requests.iter().filter_map(|it| set_ready(it, (Status::False, reason, &error), now));
+                let answers = requests.iter().filter_map(|it| set_ready(it, (Status::False, reason, &error), now));
                 self.requests.extend(answers.take(ANSWERS_MAX));
                 (state.error, state.reason, state.failed_request) = (Some(error), reason.to_owned(), annotated);
             }

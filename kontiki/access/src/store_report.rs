@@ -20,8 +20,6 @@ use crate::{
 
 /// Members are asked at slightly different moments, so under load each seems a little behind.
 const LAG_MAX: u64 = 1000;
-/// In one of [`StoreReport::warnings`], what follows the last of these says what to do.
-pub const BEFORE_FIX: &str = ". ";
 
 /// All members.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -31,6 +29,9 @@ pub struct StoreReport {
     pub members: Vec<MemberReport>,
     /// The virtual address that the leader is configured to hold.
     pub api_vip: Option<IpAddr>,
+    /// The masters that would not hold that address.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub without_api_vip: Vec<String>,
     /// What needs an administrator's attention.
     pub warnings: Vec<String>,
     /// The state of the backups, if a master reports on them.
@@ -231,11 +232,11 @@ impl StoreReport {
         self.api_vip = self.members.iter().find(|member| member.role == Role::Leader).and_then(of);
         let Some(expected) = self.api_vip.or_else(|| self.members.iter().find_map(of)) else { return };
         let others = self.members.iter().filter(|member| of(member) != Some(expected));
-        let others: Vec<&str> = others.map(|member| member.name.as_str()).collect();
-        if !others.is_empty() {
+        self.without_api_vip = others.map(|member| member.name.clone()).collect();
+        if !self.without_api_vip.is_empty() {
             self.warnings.push(format!(
-                "The address {expected} is down whenever one of these masters leads: {}{BEFORE_FIX}Start them with --api-vip {expected}.",
-                others.join(", ")
+                "The address {expected} is down whenever one of these masters leads: {}. Start them with --api-vip {expected}.",
+                self.without_api_vip.join(", ")
             ));
         }
     }
@@ -307,6 +308,7 @@ mod tests {
             report.note_virtual_addresses(&configured[..count]);
             assert_eq!((report.api_vip.is_some(), report.warnings.len()), (count > 0, warnings));
             assert!(report.warnings.iter().all(|warning| warning.contains("leads: m3.")));
+            assert_eq!(report.without_api_vip, ["m3"][..warnings]);
         }
     }
 }

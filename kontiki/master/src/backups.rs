@@ -44,7 +44,6 @@ const POLL: Duration = Duration::from_secs(1);
 const RETRY: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(300));
 /// The longest that a follower leaves an upload to the leader.
 const FOLLOWER_DELAY_MAX: Duration = Duration::from_secs(300);
-const SAME_DISK: &str = "is on the same file system as the master's data";
 
 /// Keeps the master of this directory from uploading, until the result is dropped or this process ends.
 pub fn hold_uploads(master_dir: &Path) -> Result<File> {
@@ -131,6 +130,8 @@ struct Schedule {
     has_saved: bool,
     /// Whether the cluster was a restored copy at the last turn.
     is_copy: bool,
+    /// Why expired backups could not be deleted after the last upload.
+    prune_error: Option<String>,
 }
 
 impl Schedule {
@@ -158,6 +159,7 @@ impl Schedule {
             publish_due: None,
             has_saved: false,
             is_copy: false,
+            prune_error: None,
         }
     }
 
@@ -259,13 +261,9 @@ impl Schedule {
             place.last_good = Some(saved(location, &entry));
             entries.retain(|other| other.name != entry.name);
             entries.push(entry);
-            place.warning = self.prune(&storage, entries).await.err().map(|error| format!("{error:#}"));
+            self.prune_error = self.prune(&storage, entries).await.err().map(|error| format!("{error:#}"));
         }
-        if let Some(warning) = self.shares_a_disk(location).await {
-            place.warning = Some(warning);
-        } else if location.directory().is_some() {
-            place.warning.take_if(|warning| warning.contains(SAME_DISK));
-        }
+        place.warning = self.shares_a_disk(location).await.or_else(|| self.prune_error.clone());
         Ok(fresh(place))
     }
 
@@ -281,7 +279,9 @@ impl Schedule {
     /// The mount point of a file system that is not mounted takes backups without complaint.
     async fn shares_a_disk(&self, location: &Location) -> Option<String> {
         let is_same = device(location.directory()?).await? == device(&self.local.dir()).await?;
-        is_same.then(|| format!("{location} {SAME_DISK}; mount another machine's storage there"))
+        is_same.then(|| {
+            format!("{location} is on the same file system as the master's data; mount another machine's storage there")
+        })
     }
 
     /// Writes this master's row, and removes the request that it answers and the rows of former members.

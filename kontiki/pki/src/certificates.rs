@@ -28,7 +28,7 @@ pub(crate) mod requested;
 mod signed;
 mod user;
 
-pub use signed::{RENEW_COMMAND, Signed, Validity, authority_ends};
+pub use signed::{Signed, Validity, authority_ends};
 
 /// How long an authority is valid.
 const AUTHORITY_LIFETIME: Duration = Duration::from_secs(3650 * 24 * 3600);

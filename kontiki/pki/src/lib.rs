@@ -12,7 +12,6 @@ pub mod records;
 pub mod tls;
 
 pub use certificates::{
-    Authorities, Authority, AuthorityPairs, EARLIEST, Leaf, Pair, RENEW_COMMAND, Signed, Validity, authority_ends,
-    certificate, member_uri, pem_blocks, request_for, requested::Requested, requested_key, signing_request,
-    successor_uri,
+    Authorities, Authority, AuthorityPairs, EARLIEST, Leaf, Pair, Signed, Validity, authority_ends, certificate,
+    member_uri, pem_blocks, request_for, requested::Requested, requested_key, signing_request, successor_uri,
 };

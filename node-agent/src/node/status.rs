@@ -148,7 +148,13 @@ pub(crate) async fn try_register(inputs: &Inputs) -> Result<String, kube::Error>
 
 impl Readiness {
     pub(crate) fn starting() -> Self {
-        Self { runtime: Err(Obstacle::Starting), network: Err(Obstacle::Starting), plugins: Ok(()), has_adopted_pods: false, fault: None }
+        Self {
+            runtime: Err(Obstacle::Starting),
+            network: Err(Obstacle::Starting),
+            plugins: Ok(()),
+            has_adopted_pods: false,
+            fault: None,
+        }
     }
 
     fn is_known(&self) -> bool {
@@ -511,7 +517,8 @@ mod tests {
         let (sender, mut readiness) = watch::channel(Readiness::starting());
         let begun = tokio::time::Instant::now();
         let tell = async {
-            sender.send_modify(|readiness| readiness.network = Err(Obstacle::Failed("no range of addresses".to_owned())));
+            sender
+                .send_modify(|readiness| readiness.network = Err(Obstacle::Failed("no range of addresses".to_owned())));
             tokio::time::sleep(Duration::from_millis(300)).await;
             sender.send_modify(|readiness| readiness.runtime = Ok(()));
         };
@@ -557,7 +564,8 @@ mod tests {
                 ("Ready", "True")
             ]
         );
-        let broken = Readiness { runtime: Err(Obstacle::Failed("the probe container did not start".into())), ..ready() };
+        let broken =
+            Readiness { runtime: Err(Obstacle::Failed("the probe container did not start".into())), ..ready() };
         let conditions = super::conditions(&[], &Pressures::new(), &broken, now);
         let ready = conditions.iter().find(|condition| condition.type_ == "Ready").unwrap();
         assert_eq!(ready.status, "False");

@@ -14,10 +14,7 @@ use kontiki_api::condition;
 use kontiki_api::local_storage::{DRIVER, POOL, WRAP};
 use kontiki_api::node_storage::{NewVolume, Outcome, RestoreTask, Task};
 use kontiki_api::repository::{Repository, STATE, State};
-use kontiki_api::volume_backup::{
-    VolumeBackup, VolumeBackupSpec,
-    annotation::RESTORED_FROM,
-};
+use kontiki_api::volume_backup::{VolumeBackup, VolumeBackupSpec, annotation::RESTORED_FROM};
 use kontiki_api::volume_restore::{RestoredVolume, Step};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
@@ -73,7 +70,8 @@ impl Restore<'_> {
             }
             if let Some(failure) = request.status.as_ref().and_then(|status| condition::failure(&status.conditions)) {
                 // It may be too large to copy while its pods run, and needs no copy once they have stopped.
-                if !is_last && (is_large_and_plain(volume) || failure.reason == kontiki_api::reason::TOO_LARGE_TO_COPY) {
+                if !is_last && (is_large_and_plain(volume) || failure.reason == kontiki_api::reason::TOO_LARGE_TO_COPY)
+                {
                     self.requests.clear();
                     return Ok(Turn::Next(Step::Stopping));
                 }

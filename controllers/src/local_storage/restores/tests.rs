@@ -290,7 +290,8 @@ fn a_restore_counts_on_the_room_of_the_former_data_and_wraps_what_has_a_schedule
 #[test]
 fn a_move_goes_on_if_a_plain_image_cannot_be_backed_up_while_its_pods_run() {
     for (wrap, reason, end) in
-        [("false", "BackupFailed", MOVED), ("false", "TooLargeToCopy", MOVED), ("true", "BackupFailed", UNCHANGED)] {
+        [("false", "BackupFailed", MOVED), ("false", "TooLargeToCopy", MOVED), ("true", "BackupFailed", UNCHANGED)]
+    {
         let mut world = World::new(&json!({"mode": "Move"}));
         let change = json!({"spec": {"csi": {"volumeAttributes": {"wrap": wrap}}}});
         world.change(&PERSISTENT_VOLUMES, &Key::new("", "data"), &change);

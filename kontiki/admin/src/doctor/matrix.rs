@@ -124,8 +124,10 @@ impl Matrix {
                 unresolved.entry(problem).or_default().push(row.node.clone());
             }
         }
-        let lost = lost.iter().map(|(problem, paths)| failure("traffic", paths, problem)).collect();
-        let unresolved = unresolved.iter().map(|(problem, nodes)| failure("dns", nodes, problem)).collect();
+        let lost =
+            lost.iter().map(|(problem, paths)| failure("traffic", paths, "pod traffic fails", problem)).collect();
+        let unresolved =
+            unresolved.iter().map(|(problem, nodes)| failure("dns", nodes, "pods resolve no names", problem)).collect();
 
         let all = counted(paths, "path");
         let mut passes = format!("packets of up to {mtu} bytes pass on {paths} of {all} between pods");
@@ -148,7 +150,10 @@ impl Matrix {
         }
         warned
             .iter()
-            .map(|(text, paths)| Finding { status: Level::Warning, ..failure("traffic", paths, text) })
+            .map(|(text, paths)| Finding {
+                status: Level::Warning,
+                ..failure("traffic", paths, "pod traffic is relayed", text)
+            })
             .collect()
     }
 
@@ -197,8 +202,9 @@ mod tests {
         matrix(None, None).findings(&[])[0].assert(Level::Ok, &["1450 bytes", "4 of 4"]);
         matrix(None, None).findings(&["c"])[0].assert(Level::Ok, &["4 of 4", "to and from c were not tested"]);
         let broken = matrix(Some("no response; allow UDP port 8472: now"), Some("queries are lost: open the firewall"));
-        broken.findings(&[])[0].assert(Level::Failed, &["a -> b: no response\n", "fix: allow UDP port 8472: now"]);
-        broken.findings(&[])[1].assert(Level::Failed, &["a: queries are lost\n", "fix: open the firewall"]);
+        broken.findings(&[])[0]
+            .assert(Level::Failed, &["a -> b: pod traffic fails\n", "fix: no response; allow UDP port 8472: now"]);
+        broken.findings(&[])[1].assert(Level::Failed, &["a: pods resolve no names\n", "lost: open the firewall"]);
         let lines: Vec<String> =
             broken.text().lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
         assert_eq!(lines, ["FROM \\ TO a b DNS MTU", "a ok FAILED (vxlan) FAILED 1450", "b ok (vxlan) ok ok 1450"]);
@@ -211,7 +217,7 @@ mod tests {
             json!({"node": "b", "path": "relayed", "via": "c", "warning": "no direct path: allow UDP", "ok": true});
         matrix.0[0].peers[0] = serde_json::from_value(peer).unwrap();
         matrix.findings(&[])[0].assert(Level::Ok, &["4 of 4"]);
-        matrix.findings(&[])[1].assert(Level::Warning, &["a -> b: no direct path\n", "fix: allow UDP"]);
+        matrix.findings(&[])[1].assert(Level::Warning, &["a -> b: pod traffic is relayed\n", "path: allow UDP"]);
         assert!(matrix.text().contains("ok (relayed via c)"), "{}", matrix.text());
     }
 
@@ -219,6 +225,6 @@ mod tests {
     fn a_missing_dns_service_fails() {
         let mut matrix = matrix(None, None);
         matrix.0[1].dns = None;
-        matrix.findings(&[])[1].assert(Level::Failed, &["b: the Service kube-system/kube-dns is missing"]);
+        matrix.findings(&[])[1].assert(Level::Failed, &["b: pods resolve no names", "kube-dns is missing"]);
     }
 }

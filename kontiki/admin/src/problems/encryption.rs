@@ -41,7 +41,8 @@ fn judge(setting: Result<Encryption, Finding>, nodes: &[Node]) -> Vec<Finding> {
             clear.push(node.name.as_str());
         }
     }
-    let mut findings: Vec<Finding> = problems.iter().map(|(problem, nodes)| failure(CHECK, nodes, problem)).collect();
+    let mut findings: Vec<Finding> =
+        problems.iter().map(|(problem, nodes)| failure(CHECK, nodes, "WireGuard has a problem", problem)).collect();
     findings.extend(exposed_paths(nodes));
     let traffic = PodTraffic::of(nodes);
     if traffic.down > 0 {
@@ -129,6 +130,6 @@ mod tests {
         judge(Ok(Encryption::Always), &nodes)[0].assert(Level::Failed, &["do not enforce it: a, b\n"]);
         let broken = [node("a", json!({"enforced": true, "problem": "there is no TUN: load the module"}))];
         judge(Ok(Encryption::Always), &broken)[0]
-            .assert(Level::Failed, &["a: there is no TUN\n", "fix: load the module"]);
+            .assert(Level::Failed, &["a: WireGuard has a problem\n", "fix: there is no TUN: load the module"]);
     }
 }

@@ -18,7 +18,7 @@ use kontiki_access::{
     connection::{Connection, is_denied},
     culprits::{Culprit, GroupReport},
     routes::SETTINGS_PATH,
-    store_report::{BEFORE_FIX, MemberReport, Role, StoreReport},
+    store_report::{MemberReport, Role, StoreReport},
 };
 use kontiki_host::flags::API_PORT;
 use kontiki_preflight::Finding;
@@ -94,10 +94,10 @@ pub(super) fn judge(store: &StoreReport, culprits: &[Culprit]) -> (bool, Vec<Fin
     let has_alarm = |it: &MemberReport| it.role != Role::NoLeader && it.state.iter().any(|it| !it.alarms.is_empty());
     let members = members.filter(|member| has_alarm(member) || !is_sick(member, culprits));
     let mut problems: Vec<Finding> = members.filter_map(member).collect();
-    // The check of certificates reports the CA's expiry.
-    for warning in store.warnings.iter().filter(|warning| !warning.contains(kontiki_pki::RENEW_COMMAND)) {
-        let (message, fix) = warning.rsplit_once(BEFORE_FIX).unwrap_or((warning.as_str(), "see `kontiki status`"));
-        problems.push(Finding::warning("masters", message, fix));
+    if !store.without_api_vip.is_empty() {
+        let masters = store.without_api_vip.join(", ");
+        let message = format!("the virtual address is down whenever one of these masters leads: {masters}");
+        problems.push(Finding::warning("masters", message, "start them with the --api-vip of the others"));
     }
     if up >= needed && culprits.is_empty() {
         problems = hosts::or_ok(problems, "masters", "all respond, have caught up and have no alarm".to_owned());

@@ -27,8 +27,6 @@ use crate::cluster::into_items;
 /// An agent's own tests take about 6 s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 const PARALLEL_REQUESTS: usize = 64;
-/// Between a problem and its fix in an agent's report.
-const SEPARATORS: [&str; 2] = [": ", "; "];
 
 /// A node, from its API object.
 pub(crate) struct Node {
@@ -65,11 +63,9 @@ pub(crate) fn refusal(error: &anyhow::Error) -> (Option<u16>, String) {
     }
 }
 
-/// A failure at `places`, from an agent's text, which says what happens and then what to do.
-pub(crate) fn failure(check: &'static str, places: &[String], problem: &str) -> Finding {
-    let split = SEPARATORS.iter().filter_map(|it| problem.split_once(*it)).min_by_key(|(what, _)| what.len());
-    let (what, fix) = split.unwrap_or((problem, "fix that node's other failures, and read its agent's log"));
-    Finding::failed(check, format!("{}: {what}", listed(places)), fix)
+/// A failure at `places`. The agent's `diagnosis` has the cause and what to do, and is shown whole.
+pub(crate) fn failure(check: &'static str, places: &[String], what: &str, diagnosis: &str) -> Finding {
+    Finding::failed(check, format!("{}: {what}", listed(places)), diagnosis)
 }
 
 pub(super) async fn list(kube: &kube::Client) -> Result<Vec<Value>> {

@@ -128,7 +128,9 @@ fn check_names(service: &JoinService, view: &View, request: &Requested) -> Resul
         return Err(Refusal::Invalid(format!("a certificate has at most {NAMES_MAX} DNS names and IP addresses")));
     }
     let reserved = Reserved::of(service).map_err(Refusal::Retry)?;
-    let passes_for = |name: &str, whom: &str| Refusal::Invalid(format!("the subjectAltName {name} would pass for {whom}: leave it out"));
+    let passes_for = |name: &str, whom: &str| {
+        Refusal::Invalid(format!("the subjectAltName {name} would pass for {whom}: leave it out"))
+    };
     if let Some(address) = request.addresses.iter().find(|address| reserved.has_address(**address)) {
         return Err(passes_for(&address.to_string(), "a master"));
     }

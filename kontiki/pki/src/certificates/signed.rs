@@ -18,13 +18,10 @@ const RESERVE: SignedDuration = SignedDuration::from_secs((LEAF_LIFETIME.as_secs
 /// CAs sign for years, and who keeps copies of their certificates needs time.
 const AUTHORITY_RESERVE: SignedDuration = SignedDuration::from_hours(2 * 365 * 24);
 
-/// The command that [`authority_ends`] advises. It tells that warning from the others in a master's report.
-pub const RENEW_COMMAND: &str = "kontiki renew-authorities";
-
 /// What to tell whoever looks after a cluster, from two years before its CAs end.
 pub fn authority_ends(authority: &str, now: Timestamp) -> Option<String> {
     let until = Signed::read(authority, authority).ok()?.validity.until;
-    let advice = format!("renew them with `{RENEW_COMMAND}` on a master");
+    let advice = "renew them with `kontiki renew-authorities` on a master";
     (until.duration_since(now) < AUTHORITY_RESERVE)
         .then(|| format!("The cluster's CA certificates expire on {}: {advice}.", until.strftime("%Y-%m-%d")))
 }

@@ -148,7 +148,11 @@ impl Runner {
                 let attempt = on_thread(move || Ok((work.run(&task), work.paused.get())));
                 let ended = giving_way(attempt, wanted, &stop).await;
                 let (outcome, paused) = ended.unwrap_or_else(|error| (Err(error), Duration::ZERO));
-                let failed = |error: VolumeError| Outcome { error: Some(error.to_string()), reason: error.reason().map(str::to_owned), ..Outcome::default() };
+                let failed = |error: VolumeError| Outcome {
+                    error: Some(error.to_string()),
+                    reason: error.reason().map(str::to_owned),
+                    ..Outcome::default()
+                };
                 (key, paused, outcome.unwrap_or_else(failed))
             });
         }
