@@ -288,7 +288,7 @@ mod tests {
     /// One pass. Returns the ranges that were refused.
     async fn sync(host: &Host, wanted: &[(&str, &str)]) -> Vec<String> {
         let table = Table::read(host).await.unwrap();
-        table.remove_outdated(host, &hops(wanted)).await;
+        table.remove_outdated(host, &hops(wanted)).await.unwrap();
         let refused = table.add(host, &hops(wanted)).await;
         refused.keys().map(ToString::to_string).collect()
     }
