@@ -197,7 +197,7 @@ impl Converter {
         }
         let converted = events.iter().filter_map(|event| event.cached.converted.get());
         let events =
-            converted.filter_map(|event| Some((frame::meaning(event, "", selection)?, event.clone()))).collect();
+            converted.filter_map(|event| Some((frame::event_type(event, "", selection)?, event.clone()))).collect();
         Ok(Batch { revision: batch.revision, events })
     }
 
