@@ -22,7 +22,7 @@ use client::event_recorder::{Event, Severity, node_reference};
 use futures_util::FutureExt as _;
 use k8s_openapi::api::core::v1::Pod;
 use node_agent_runtime::runtime::cdi::{self, Edits};
-use node_agent_runtime::runtime::{ContainerOptions, ContainerSpec, Mount};
+use node_agent_runtime::runtime::{ContainerSpec, Mount};
 use parking_lot::Mutex;
 use proto::kubelet::device_plugin::Allocation;
 use proto::kubelet::registration::PluginInfo;
@@ -172,11 +172,11 @@ impl Additions {
         Ok(all)
     }
 
-    pub(crate) fn apply(mut self, spec: &mut ContainerSpec, options: &mut ContainerOptions) {
+    pub(crate) fn apply(mut self, spec: &mut ContainerSpec) {
         self.env.append(&mut spec.env);
         spec.env = self.env;
-        options.annotations.extend(self.annotations);
-        self.edits.apply(spec, options);
+        spec.annotations.extend(self.annotations);
+        self.edits.apply(spec);
     }
 }
 

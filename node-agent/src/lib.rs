@@ -37,6 +37,6 @@ pub use base::options::{
 pub use devices::DEVICES_UNAVAILABLE;
 pub use node::image_gc::prune::prune_images;
 pub use pod::container_logs::layout::VAR_LOG;
-pub use run::{RunError, clean_up, run, run_with};
+pub use run::{RunError, clean_up, run};
 pub use server::ServeError;
 pub use volumes::{KUBELET_DIR, LocalVolumes, detach_loop_devices};

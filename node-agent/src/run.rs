@@ -85,31 +85,22 @@ pub enum RunError {
 
 /// Runs the agent until `shutdown`. Pods go on without it, and the next agent with the same directories adopts them.
 pub async fn run(config: Config, shutdown: CancellationToken) -> Result<(), RunError> {
-    run_with(config, Options::default(), shutdown).await
-}
-
-/// As [`run`], with other options than the default ones.
-pub async fn run_with(config: Config, options: Options, shutdown: CancellationToken) -> Result<(), RunError> {
-    boxed(config, options, shutdown).await
+    boxed(config, shutdown).await
 }
 
 /// An `async fn` is compiled in every crate that awaits it; behind this function it is compiled once, here.
 #[inline(never)]
-fn boxed(
-    config: Config,
-    options: Options,
-    shutdown: CancellationToken,
-) -> Pin<Box<dyn Future<Output = Result<(), RunError>> + Send>> {
-    Box::pin(run_until(config, options, shutdown))
+fn boxed(config: Config, shutdown: CancellationToken) -> Pin<Box<dyn Future<Output = Result<(), RunError>> + Send>> {
+    Box::pin(run_until(config, shutdown))
 }
 
 /// Opens the parts of the node that pods need.
 async fn open(
     config: Arc<Config>,
-    options: Options,
     recorder: EventRecorder,
     node: watch::Receiver<Option<Node>>,
 ) -> Result<Context, RunError> {
+    let options = &config.options;
     for path in [config.pods_dir(), config.run_dir.clone()] {
         std::fs::create_dir_all(&path).map_err(|source| RunError::Directory { path, source })?;
     }
@@ -133,7 +124,7 @@ async fn open(
     let volume_manager =
         VolumeManager::open(config.clone(), checkpoint.clone(), kubelet_dir.clone(), node.clone(), recorder.clone());
     let devices = Devices::open(config.clone(), options.cdi_dirs.clone(), checkpoint.clone(), recorder.clone());
-    let (network, cni) = open_network(&config, &options).await?;
+    let (network, cni) = open_network(&config).await?;
     Ok(Context {
         devices: devices.map_err(failed(&config.dir))?,
         volume_manager: volume_manager.map_err(failed(&config.dir))?,
@@ -141,7 +132,7 @@ async fn open(
         admission,
         fences: Arc::new(Fences::new(&config, &runtime)),
         runtime,
-        images: options.images.open(&config, image_sharing::other_nodes(&config, &options)).await?,
+        images: options.images.open(&config, image_sharing::other_nodes(&config)).await?,
         network,
         cni,
         volumes: Volumes::new(config.client.clone(), checkpoint.clone(), kubelet_dir, var_log),
@@ -154,31 +145,32 @@ async fn open(
         checkpoint,
         contact,
         config,
-        options,
         node,
         recorder,
     })
 }
 
-async fn open_network(config: &Config, options: &Options) -> Result<(Arc<PodNetwork>, Arc<Cni>), NetworkError> {
-    let (is_disabled, options) = (options.disabled.contains(Component::PodNetwork), &options.network);
-    let network = PodNetwork::open_with(network_settings(config), options.pod_routing, options.pod_mtu).await?;
+async fn open_network(config: &Config) -> Result<(Arc<PodNetwork>, Arc<Cni>), NetworkError> {
+    let is_disabled = config.options.disabled.contains(Component::PodNetwork);
+    let options = &config.options.network;
+    let network = PodNetwork::open(network_settings(config)).await?;
     let network = network.with_node_port_cidrs(options.node_port_cidrs.clone());
     let network = network.with_second_address(options.second_node_ip).await?;
     let network = Arc::new(if is_disabled { network.without_built_in() } else { network });
     Ok((network.clone(), Arc::new(Cni::open(network, options.plugins.clone()).await?)))
 }
 
-async fn run_until(config: Config, options: Options, shutdown: CancellationToken) -> Result<(), RunError> {
+async fn run_until(config: Config, shutdown: CancellationToken) -> Result<(), RunError> {
     runtime::protect_from_oom_killer(std::process::id());
     let config = Arc::new(config);
+    let options = &config.options;
     // First, so that a second agent with this configuration fails before it touches the first one's pods.
     let server = Server::bind(config.listen, &config.tls, options.client_verifier.clone()).await?;
     let log_limits = retention::Limits::parse(&options.protection).map_err(invalid_option)?;
     let image_policy = image_gc::Policy::of(&options.images).map_err(|error| invalid_option(error.to_string()))?;
     let (recorder, writer) = EventRecorder::new("kubelet", &config.node_name);
     let (own_sender, own) = watch::channel(None);
-    let context = Arc::new(open(config.clone(), options, recorder, own.clone()).await?);
+    let context = Arc::new(open(config.clone(), recorder, own.clone()).await?);
     let mut tasks = Tasks::default();
     let stop = tasks.stop_token();
     follow_addresses(&mut tasks, &context);
@@ -188,19 +180,19 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     let node = status::Inputs {
         config: config.clone(),
         contact: context.contact.clone(),
-        taints: context.options.register_with_taints.clone(),
-        external_address: context.options.service.external_address,
-        cloud: status::Cloud::new(&context.options, config.node_ip),
+        taints: options.register_with_taints.clone(),
+        external_address: options.service.external_address,
+        cloud: status::Cloud::new(options, config.node_ip),
         devices: context.devices.clone(),
         eviction: context.eviction.clone(),
         images: context.images.clone(),
         network: context.network.clone(),
         recorder: context.recorder.clone(),
         runtime: context.runtime.clone(),
-        oci_runtimes: context.options.security.oci_runtime.clone(),
+        oci_runtimes: options.security.oci_runtime.clone(),
     };
     let registered = CancellationToken::new();
-    tasks.spawn_until_stop("contact", context.contact.clone().follow(context.options.service.masters_down.clone()));
+    tasks.spawn_until_stop("contact", context.contact.clone().follow(options.service.masters_down.clone()));
     tasks.spawn_until_stop("lease", register_and_renew(node.clone(), context.clone(), registered.clone()));
     if shutdown.run_until_cancelled(wait_for_a_job(&context, &registered)).await.is_none() {
         stop_pods_at_machine_shutdown(&context).await;
@@ -224,9 +216,9 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     let streaming = Streaming::new(context.runtime.clone(), context.table.clone(), stop.clone());
     let routes = streaming.clone().router().merge(sampler.router()).merge(network::monitor::router(monitor));
     let routes = routes.merge(image_sharing::router(context.images.clone(), config.client.clone()));
-    let routes = routes.merge(server::successor::router(context.options.service.masters.clone()));
-    let server = server.with_tunnels(context.options.service.masters.clone());
-    let routes = routes.merge(crate::server::diagnosis::router(config, &context.options, context.network.clone()));
+    let routes = routes.merge(server::successor::router(options.service.masters.clone()));
+    let server = server.with_tunnels(options.service.masters.clone());
+    let routes = routes.merge(crate::server::diagnosis::router(config.clone(), options, context.network.clone()));
     tasks.spawn("server", server.run(api, routes, stop.clone()));
     tasks.spawn("pods", run_pods_to_the_end(context.clone(), readiness, shutdown.clone(), stop));
 
@@ -240,7 +232,8 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
 
 /// Tells the pod network how the node is seen from outside.
 fn follow_addresses(tasks: &mut Tasks, context: &Context) {
-    let Context { config, network, options, .. } = context;
+    let Context { config, network, .. } = context;
+    let options = &config.options;
     network.set_external_address(options.service.external_address);
     if let Some(masters) = options.service.masters.clone() {
         tasks.spawn_until_stop("NAT", nat::follow(masters, config.node_ip, network.clone()));
@@ -249,8 +242,8 @@ fn follow_addresses(tasks: &mut Tasks, context: &Context) {
 
 fn follow_static_pods(tasks: &mut Tasks, context: &Context) {
     let inputs = static_pods::Inputs {
-        directory: context.options.pod_manifest_path.clone(),
-        validator: context.options.pod_validator,
+        directory: context.config.options.pod_manifest_path.clone(),
+        validator: context.config.options.pod_validator,
         config: context.config.clone(),
         contact: context.contact.clone(),
         checkpoint: context.checkpoint.clone(),
@@ -309,7 +302,7 @@ fn start_housekeeping(
     let sampler = Sampler::new(stats::Inputs {
         config: config.clone(),
         amounts: *amounts,
-        shared_machine: context.options.shared_machine,
+        shared_machine: context.config.options.shared_machine,
         runtime: runtime.clone(),
         table: table.clone(),
         volumes: context.volume_manager.usage(),
@@ -342,7 +335,9 @@ pub async fn clean_up(config: &Config) -> Result<(), RunError> {
     dns::clean_up(&config.run_dir).await.map_err(failed(&config.run_dir))?;
     remove_checkpoint(&config.dir).map_err(failed(&config.dir))?;
     linux::files::remove_all(&eviction::ballast::path(&config.dir)).map_err(failed(&config.dir))?;
-    let network = Arc::new(PodNetwork::open(network_settings(config)).await?);
+    // Whatever the flags say now, everything that an agent can have made is removed.
+    let settings = network::Settings { routing: network::PodRouting::Auto, mtu: None, ..network_settings(config) };
+    let network = Arc::new(PodNetwork::open(settings).await?);
     let plugins = async { Cni::open(network.clone(), Options::default().network.plugins).await?.clean_up().await };
     plugins.await.map_err(NetworkError::from)?;
     network.clean_up().await?;
@@ -380,6 +375,8 @@ fn network_settings(config: &Config) -> network::Settings {
         run_dir: config.run_dir.clone(),
         state_dir: config.dir.join(crate::base::config::NETWORK_DIR),
         node_ip: config.node_ip,
+        routing: config.options.network.pod_routing,
+        mtu: config.options.network.pod_mtu,
     }
 }
 
@@ -417,7 +414,7 @@ async fn run_pods_to_the_end(
         workers.cancel();
     };
     tokio::join!(run, end);
-    if context.options.service.machine_shutdown.is_cancelled() {
+    if context.config.options.service.machine_shutdown.is_cancelled() {
         readiness.send_modify(|readiness| {
             readiness.runtime = Err(status::Obstacle::Failed(node_shutdown::MESSAGE.to_owned()));
             readiness.has_adopted_pods = false;
@@ -427,7 +424,7 @@ async fn run_pods_to_the_end(
 }
 
 async fn stop_pods_at_machine_shutdown(context: &Context) {
-    if context.options.service.machine_shutdown.is_cancelled() {
+    if context.config.options.service.machine_shutdown.is_cancelled() {
         node_shutdown::stop_pods(context).await;
     }
 }
@@ -438,7 +435,7 @@ async fn forward_readiness(context: &Context, readiness: &watch::Sender<Readines
     changes.mark_changed();
     while changes.changed().await.is_ok() {
         let now = changes.borrow_and_update().clone();
-        if let Some(owner) = &context.options.service.readiness {
+        if let Some(owner) = &context.config.options.service.readiness {
             owner.send_modify(|known| *known = now.runtime.and(now.network).map_err(|why| why.to_string()));
         }
     }

@@ -47,7 +47,12 @@ impl Https {
         let dns_names = vec![SERVER_NAME.to_owned()];
         let leaf = Leaf { common_name: format!("m{member}"), dns_names, server: true, ..Leaf::default() };
         let pair = AUTHORITIES.cluster.issue(&leaf).expect("a certificate");
-        let (tls, _) = kontiki_pki::tls::server_config(AUTHORITIES.cluster.cert(), &pair).expect("a TLS configuration");
+        let (tls, _) = kontiki_pki::tls::server_config(
+            kontiki_pki::tls::ClientVerifier::new(AUTHORITIES.cluster.cert()).expect("a CA"),
+            AUTHORITIES.cluster.cert(),
+            &pair,
+        )
+        .expect("a TLS configuration");
         let (sender, connections) = mpsc::channel(BACKLOG);
         self.ports.lock().insert(address_of(member), (member, sender));
         tokio::spawn(apiserver::serve(Port(connections.into()), tls, router, end));

@@ -100,7 +100,11 @@ impl Machine {
         *self.running.lock() = Some(Running { store: store.clone(), alive: alive.clone() });
         let process = Process { member: self.id, store: store.clone(), hold: Hold::default(), end: alive.clone() };
         let api = Masters::new(&self.rng, None).start(process, turmoil::lookup(name(self.id)), self.env());
-        let (serving, _) = kontiki_pki::tls::server_config(AUTHORITIES.cluster.cert(), &self.certificates.api)?;
+        let (serving, _) = kontiki_pki::tls::server_config(
+            kontiki_pki::tls::ClientVerifier::new(AUTHORITIES.cluster.cert()).expect("a CA"),
+            AUTHORITIES.cluster.cert(),
+            &self.certificates.api,
+        )?;
         tokio::select! {
             served = apiserver::serve(port, serving, api.router(), alive) => Ok(served?),
             () = store.stopped() => Err("the store has stopped by itself".into()),

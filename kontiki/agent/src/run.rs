@@ -69,9 +69,10 @@ async fn serve(args: AgentArgs, restart: &Restart) -> Result<()> {
     link.masters.spread_by(&node.name);
     let (serving, verifier) = (certificates.server()?, certificates.verifier()?);
     let client_ca = certificates.trust.authorities.clone().into_bytes();
-    let config = config(&args, &node, link.client(), node_agent::ServerTls { certificate: serving.clone(), client_ca });
+    let mut config =
+        config(&args, &node, link.client(), node_agent::ServerTls { certificate: serving.clone(), client_ca });
     let mut renewal = JoinSet::new();
-    let mut options = args.options.clone();
+    let options = &mut config.options;
     options.disabled = args.disabled();
     options.protection.local_master = reservation::local_master(&args)?;
     options.network.second_node_ip = args.node_address.get(1).copied();
@@ -100,7 +101,7 @@ async fn serve(args: AgentArgs, restart: &Restart) -> Result<()> {
     renewal.spawn(async move { match follower::follow(&orders, restart, refuses).await {} });
     renewal.spawn(certificates.keep(link, serving, verifier));
     let stop = systemd::supervise_agent(&mut options.service, readiness, stop);
-    let mut agent = std::pin::pin!(node_agent::run_with(config, options, stop.clone()));
+    let mut agent = std::pin::pin!(node_agent::run(config, stop.clone()));
     tokio::select! {
         stopped = &mut agent => return stopped.context("the agent stopped"),
         () = refused_at_first_contact(&args, &node) => stop.cancel(),
@@ -157,9 +158,9 @@ fn config(args: &AgentArgs, node: &Node, client: kube::Client, tls: node_agent::
         tls,
         cluster_domain: node.cluster_domain.clone(),
         labels: args.node_labels.iter().cloned().collect(),
-        insecure_registries: Vec::new(),
         max_pods: args.max_pods,
         lease_renewal: LEASE_RENEWAL,
         lease_duration: LEASE_DURATION,
+        options: args.options.clone(),
     }
 }

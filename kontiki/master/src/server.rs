@@ -191,7 +191,7 @@ async fn serve(
     api.set_keys_pending(true);
     let verifier = client_verifier(&bundle, store.clone())?;
     let signer = &keys.for_masters().cluster.cert;
-    let (serving, certificate) = tls::server_config_with(verifier.clone(), signer, &Pair::load(&pki, "apiserver")?)?;
+    let (serving, certificate) = tls::server_config(verifier.clone(), signer, &Pair::load(&pki, "apiserver")?)?;
     let join_service = Arc::new(JoinService {
         store: store.clone(),
         api_address: (master.address, master.ports.api).into(),

@@ -25,16 +25,11 @@ use store::Store;
 
 use crate::certificates::Pair;
 
-/// Serves `identity`, until another certificate takes its place in the second value.
+/// Serves `identity`, until another certificate takes its place in the second value. `signer` is the CA of `identity`.
 ///
 /// # Errors
 /// Certificates or a key that cannot be read or do not fit together.
-pub fn server_config(authority: &str, identity: &Pair) -> Result<(Arc<ServerConfig>, Arc<ServerCertificate>)> {
-    server_config_with(ClientVerifier::new(authority)?, authority, identity)
-}
-
-/// The same with a verifier whose CAs can change. `signer` is the CA of `identity`.
-pub fn server_config_with(
+pub fn server_config(
     verifier: Arc<ClientVerifier>,
     signer: &str,
     identity: &Pair,

@@ -14,13 +14,8 @@ use crate::{
     ports, restic, system,
 };
 
-/// Checks whether this machine can do what `plan` says.
-pub fn machine(plan: &Plan) -> Findings {
-    machine_with(plan, None)
-}
-
-/// As [`machine`], with the cluster's `--cluster-cidr` for the advice on firewalls, if that is known.
-pub fn machine_with(plan: &Plan, cluster_cidr: Option<&str>) -> Findings {
+/// Checks whether this machine can do what `plan` says. The advice on firewalls names `cluster_cidr`, if that is known.
+pub fn machine(plan: &Plan, cluster_cidr: Option<&str>) -> Findings {
     let host = Host::this();
     let mut findings = vec![kernel::root(&host)];
     if plan.pods {

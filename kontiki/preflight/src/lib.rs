@@ -13,8 +13,7 @@ mod ports;
 mod restic;
 mod system;
 
-pub use checks::machine_with;
 pub use checks::{check, free_port, load_modules, machine};
 pub use findings::{Finding, Findings, Level};
 pub use plan::Plan;
-pub use ports::{Port, master_ports, node_ports, node_ports_with};
+pub use ports::{Port, master_ports, node_ports};

@@ -45,14 +45,12 @@ pub fn master_ports(api: u16, client: u16, peer: u16) -> Vec<Port> {
     vec![Port::tcp(api, "the Kubernetes API"), Port::tcp(client, "the etcd API"), Port::tcp(peer, "Raft")]
 }
 
-/// As [`node_ports`]. Without the built-in pod network, the port of VXLAN is free for a CNI plugin.
-pub fn node_ports_with(has_pod_network: bool) -> Vec<Port> {
-    node_ports().into_iter().filter(|port| has_pod_network || *port != VXLAN).collect()
-}
-
-/// The ports of a machine that runs pods.
-pub fn node_ports() -> Vec<Port> {
-    vec![Port::tcp(10250, "the kubelet API"), Port::udp(DNS, "cluster DNS"), Port::tcp(DNS, "cluster DNS"), VXLAN]
+/// The ports of a machine that runs pods. Without the built-in pod network, the port of VXLAN is free for a CNI plugin.
+pub fn node_ports(has_pod_network: bool) -> Vec<Port> {
+    let mut ports =
+        vec![Port::tcp(10250, "the kubelet API"), Port::udp(DNS, "cluster DNS"), Port::tcp(DNS, "cluster DNS")];
+    ports.extend(has_pod_network.then_some(VXLAN));
+    ports
 }
 
 pub(crate) fn address(address: IpAddr) -> Finding {
@@ -151,7 +149,7 @@ mod tests {
     fn the_tunnel_of_another_network_plugin_fails() {
         let of = |link: &str| {
             let (host, _dir) = fake(&[("/proc/net/udp", &row(VXLAN.number, "07")), (link, "")]);
-            check(&host, &node_ports()).remove(0)
+            check(&host, &node_ports(true)).remove(0)
         };
         of("/sys/class/net/flannel.1").assert(Level::Failed, &["type vxlan"]);
         of("/sys/class/net/kontiki-3f6c").assert(Level::Ok, &[]);

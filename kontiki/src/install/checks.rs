@@ -48,7 +48,7 @@ pub(super) async fn run(plan: &mut Plan, manager: &Manager, say: &mut dyn FnMut(
         token = token.or(args.token.as_deref().map(token::from_flag).transpose()?);
         node(args, plan.server.as_ref(), token.as_ref(), manager).await?;
         needs.dirs.push(args.dir.clone());
-        needs.ports.extend(kontiki_preflight::node_ports_with(has_pod_network(args)));
+        needs.ports.extend(kontiki_preflight::node_ports(has_pod_network(args)));
     }
     let ranges = ranges(plan, token.as_ref(), say).await?;
     if let Some(ranges) = &ranges {
@@ -64,7 +64,7 @@ pub(super) async fn run(plan: &mut Plan, manager: &Manager, say: &mut dyn FnMut(
         }
     }
 
-    let findings = kontiki_preflight::machine_with(&needs, ranges.as_ref().map(|ranges| ranges.pods.as_str()));
+    let findings = kontiki_preflight::machine(&needs, ranges.as_ref().map(|ranges| ranges.pods.as_str()));
     let warnings = findings.problems();
     findings.into_result()?;
     if !warnings.is_empty() {

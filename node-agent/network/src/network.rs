@@ -113,6 +113,10 @@ pub struct Settings {
     pub state_dir: PathBuf,
     /// The node's address.
     pub node_ip: IpAddr,
+    /// The value of `--pod-routing`.
+    pub routing: PodRouting,
+    /// The value of `--pod-mtu`.
+    pub mtu: Option<u32>,
 }
 
 /// A pod's place in the network.
@@ -201,11 +205,7 @@ pub struct PodNetwork {
 impl PodNetwork {
     /// Opens the record of addresses and the netlink socket, and turns forwarding on in the agent's own namespace.
     pub async fn open(settings: Settings) -> Result<Self, NetworkError> {
-        Self::open_with(settings, PodRouting::Auto, None).await
-    }
-
-    /// As [`Self::open`], with the values of `--pod-routing` and `--pod-mtu`.
-    pub async fn open_with(settings: Settings, routing: PodRouting, mtu: Option<u32>) -> Result<Self, NetworkError> {
+        let Settings { routing, mtu, .. } = settings;
         std::fs::create_dir_all(settings.run_dir.join("netns"))?;
         std::fs::create_dir_all(&settings.state_dir)?;
         std::fs::write("/proc/sys/net/ipv4/ip_forward", "1")?;
@@ -518,6 +518,8 @@ pub(crate) mod tests {
                 run_dir: self.dir.path().join("run"),
                 state_dir: self.dir.path().join("state"),
                 node_ip: "192.168.77.1".parse().unwrap(),
+                routing: PodRouting::Auto,
+                mtu: None,
             }
         }
 

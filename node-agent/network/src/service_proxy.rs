@@ -86,25 +86,15 @@ pub struct Inputs {
     pub balancers: Balancers,
 }
 
-/// Follows Services and their slices until `shutdown`.
+/// Follows Services and their slices until `shutdown`, and records an Event on each Service that exceeds a limit.
 pub fn run(
-    inputs: Inputs,
-    services: mpsc::Receiver<Change<Service>>,
-    slices: mpsc::Receiver<Change<EndpointSlice>>,
-    shutdown: CancellationToken,
-) -> BoxFuture<'static, ()> {
-    Box::pin(program(inputs, None, services, slices, shutdown))
-}
-
-/// As [`run`], and records an Event on each Service that exceeds a limit.
-pub fn run_with_events(
     inputs: Inputs,
     recorder: EventRecorder,
     services: mpsc::Receiver<Change<Service>>,
     slices: mpsc::Receiver<Change<EndpointSlice>>,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, ()> {
-    Box::pin(program(inputs, Some(recorder), services, slices, shutdown))
+    Box::pin(program(inputs, recorder, services, slices, shutdown))
 }
 
 /// For a node with another proxy: removes the rules of an earlier agent, and follows Services only for DNS, pods and load balancers.
@@ -132,7 +122,7 @@ impl Filter for NoRules {
 
 async fn program(
     inputs: Inputs,
-    recorder: Option<EventRecorder>,
+    recorder: EventRecorder,
     services: mpsc::Receiver<Change<Service>>,
     slices: mpsc::Receiver<Change<EndpointSlice>>,
     shutdown: CancellationToken,
@@ -140,7 +130,7 @@ async fn program(
     let (table, network) = (table(inputs.network.agent()), inputs.network.clone());
     let kernel = Kernel::new(&table, &Links::of(&network));
     tokio::select! {
-        () = feed(Loopback::new(HealthChecks::new(kernel)), inputs, recorder, services, slices, shutdown) => {}
+        () = feed(Loopback::new(HealthChecks::new(kernel)), inputs, Some(recorder), services, slices, shutdown) => {}
         () = lost_nodes::run(&table, &network) => {}
     }
 }

@@ -146,10 +146,45 @@ pub struct Config {
     pub dir: PathBuf,
     /// A directory with archives to import.
     pub archives: Option<PathBuf>,
-    /// Registries (`host[:port]`) that are asked over plain HTTP. Registries on this node always are.
-    pub insecure_registries: Vec<String>,
     /// How many images are pulled from one registry at the same time.
     pub parallel_pulls: usize,
+    /// A file in the form of k3s' `registries.yaml`; it is read at every pull.
+    pub registries_file: Option<PathBuf>,
+    /// Whether it is an error that the file is missing.
+    pub registries_file_required: bool,
+    /// Whether a registry itself is asked when its mirrors fail.
+    pub default_endpoint: bool,
+    /// How long a registry may stall before the request is repeated. A part may take four times as long to advance.
+    pub progress_deadline: Duration,
+    /// Whether an image that was pulled with a secret is only for those who have one that gives access.
+    pub verify_credentials: bool,
+    /// The way to other nodes. Without it, no image is shared.
+    pub peers: Option<Arc<dyn peers::Peers>>,
+    /// Plugins that give the node credentials of its own.
+    pub credential_providers: Option<Arc<CredentialProviders>>,
+}
+
+impl Config {
+    /// A store in `dir` that asks each registry itself, for one image at a time.
+    pub fn new(dir: PathBuf) -> Self {
+        Self {
+            dir,
+            archives: None,
+            parallel_pulls: 1,
+            registries_file: None,
+            registries_file_required: false,
+            default_endpoint: true,
+            progress_deadline: Duration::from_secs(30),
+            verify_credentials: true,
+            peers: None,
+            credential_providers: None,
+        }
+    }
+
+    fn registries(&self) -> Result<Registries, String> {
+        let read = |path: &PathBuf| Registries::read(path, self.registries_file_required);
+        self.registries_file.as_ref().map_or_else(|| Ok(Registries::default()), read)
+    }
 }
 
 /// An image that was asked for.
@@ -197,46 +232,6 @@ impl Pulling {
     }
 }
 
-/// How registries are asked. Start from [`Settings::default`] and change fields: later releases add more.
-#[derive(Debug, Clone)]
-pub struct Settings {
-    /// A file in the form of k3s' `registries.yaml`; it is read at every pull.
-    pub registries_file: Option<PathBuf>,
-    /// Whether it is an error that the file is missing.
-    pub registries_file_required: bool,
-    /// Whether a registry itself is asked when its mirrors fail.
-    pub default_endpoint: bool,
-    /// How long a registry may stall before the request is repeated. A part may take four times as long to advance.
-    pub progress_deadline: Duration,
-    /// Whether an image that was pulled with a secret is only for those who have one that gives access.
-    pub verify_credentials: bool,
-    /// The way to other nodes. Without it, no image is shared.
-    pub peers: Option<Arc<dyn peers::Peers>>,
-    /// Plugins that give the node credentials of its own.
-    pub credential_providers: Option<Arc<CredentialProviders>>,
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        Self {
-            registries_file: None,
-            registries_file_required: false,
-            default_endpoint: true,
-            progress_deadline: Duration::from_secs(30),
-            verify_credentials: true,
-            peers: None,
-            credential_providers: None,
-        }
-    }
-}
-
-impl Settings {
-    fn registries(&self) -> Result<Registries, String> {
-        let read = |path: &PathBuf| Registries::read(path, self.registries_file_required);
-        self.registries_file.as_ref().map_or_else(|| Ok(Registries::default()), read)
-    }
-}
-
 type PullFuture = BoxFuture<'static, Result<Pulled, Error>>;
 /// A pull ends when nobody waits for it any more.
 type Pull = (WeakShared<PullFuture>, Arc<Report>);
@@ -252,7 +247,6 @@ pub struct Images {
 #[derive(Debug)]
 struct Inner {
     config: Config,
-    settings: Settings,
     store: Arc<Store>,
     importer: Importer,
     program: program::Program,
@@ -268,15 +262,10 @@ struct Inner {
 
 impl Images {
     /// Opens the store, removes leftovers, adds the demo image and imports archives. An archive that cannot be imported
-    /// is reported in the log and left.
+    /// is reported in the log and left. A faulty registry configuration is an error.
     pub async fn open(config: Config) -> Result<Self, Error> {
-        Self::open_with(config, Settings::default()).await
-    }
-
-    /// As [`Images::open`], with other settings than the default ones. A faulty registry configuration is an error.
-    pub async fn open_with(config: Config, settings: Settings) -> Result<Self, Error> {
         let open = move || {
-            let checked = settings.registries().and_then(|registries| registries.check_files());
+            let checked = config.registries().and_then(|registries| registries.check_files());
             checked.map_err(|message| Error::Store { what: "registries".to_owned(), message })?;
             let store = Store::open(&config.dir)?;
             demo::add(&store)?;
@@ -287,7 +276,7 @@ impl Images {
             let importer = Importer::new(archives);
             importer.update(&store, None)?;
             let (program, serving, permits, pulls, uses, imports) = Default::default();
-            Ok(Inner { config, settings, store, importer, program, serving, permits, pulls, uses, imports })
+            Ok(Inner { config, store, importer, program, serving, permits, pulls, uses, imports })
         };
         Ok(Self { inner: Arc::new(blocking(open).await?) })
     }
@@ -334,7 +323,7 @@ impl Images {
             (Some(repo_digest), _) => {
                 let secrets = keyring::matching(&reference, secrets);
                 let fingerprints: Vec<_> = secrets.iter().flat_map(|secret| secret.fingerprints(repo_digest)).collect();
-                !self.inner.settings.verify_credentials || index.admits(repo_digest, &fingerprints)
+                !self.inner.config.verify_credentials || index.admits(repo_digest, &fingerprints)
             }
         };
         match image.filter(is_usable) {
@@ -483,11 +472,8 @@ impl Inner {
                 permits
             })
         };
-        let plain = self.config.insecure_registries.iter().any(|name| name == registry);
-        let (store, settings, serving, permits) = (&self.store, &self.settings, &self.serving, &*permits);
-        registry::Pull { store, settings, serving, reference, secrets, permits, plain, is_always, fallback, report }
-            .run()
-            .await
+        let (store, config, serving, permits) = (&self.store, &self.config, &self.serving, &*permits);
+        registry::Pull { store, config, serving, reference, secrets, permits, is_always, fallback, report }.run().await
     }
 }
 

@@ -16,7 +16,6 @@ mod error;
 mod exec;
 mod fence;
 mod oci;
-mod options;
 mod pod;
 mod programs;
 #[path = "../../shim/src/protocol.rs"]
@@ -54,12 +53,11 @@ pub use devices::{Device, Hook};
 pub use error::{Error, StartError, StartReason};
 pub use exec::{Attached, Exec, ExecSpec, Ran};
 pub use fence::{Deadline, FenceState};
-pub use options::{AppArmor, ContainerOptions, SandboxOptions};
 use pod::Pod;
 use programs::ShimProgram;
 use protocol::Request;
 pub use seccomp::SeccompProfile;
-pub use spec::{ContainerSpec, Mount, Propagation, SandboxSpec, Seccomp, Security};
+pub use spec::{AppArmor, ContainerSpec, Mount, Propagation, SandboxOptions, SandboxSpec, Seccomp, Security};
 pub use status::{ContainerState, ContainerStatus, Event, Exit, SandboxState, SandboxStatus, User};
 pub use stream::Stream;
 

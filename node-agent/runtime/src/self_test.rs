@@ -5,8 +5,11 @@ use std::time::Duration;
 
 use linux::files::remove_all;
 
-use crate::image::{self, Images, PullPolicy};
-use crate::runtime::{self, AppArmor, ContainerOptions, ContainerSpec, ContainerState, Runtime, SandboxSpec, Security};
+use crate::runtime::{self, AppArmor, ContainerSpec, ContainerState, Runtime, SandboxSpec, Security};
+use crate::{
+    image::{self, Images, PullPolicy},
+    runtime::SandboxOptions,
+};
 
 /// On every node, without a registry.
 const IMAGE: &str = "kontiki.io/demo:1";
@@ -42,8 +45,7 @@ pub async fn test_runtime(dir: &Path, cgroup_root: &str) -> Result<(), String> {
 }
 
 async fn test_runtime_in(dir: &Path, cgroup_root: &str) -> Result<(), String> {
-    let images =
-        image::Config { dir: dir.join("images"), archives: None, insecure_registries: Vec::new(), parallel_pulls: 1 };
+    let images = image::Config::new(dir.join("images"));
     let images = Images::open(images).await.map_err(|error| format!("cannot open an image store: {error}"))?;
     let (run_dir, state_dir) = (dir.join("run"), dir.join("state"));
     let runtime = Runtime::open(runtime::Config { run_dir, state_dir, cgroup_root: cgroup_root.to_owned() }).await;
@@ -70,16 +72,19 @@ async fn start_and_stop(runtime: &Runtime, images: &Images, run_dir: &Path) -> R
         name: UID.to_owned(),
         ..SandboxSpec::default()
     };
-    runtime.run_pod_sandbox(sandbox).await.map_err(|error| format!("cannot create a sandbox: {error}"))?;
+    runtime
+        .run_pod_sandbox(sandbox, SandboxOptions::default())
+        .await
+        .map_err(|error| format!("cannot create a sandbox: {error}"))?;
     let log = run_dir.join("readiness-probe.log");
     let spec = ContainerSpec {
         args: vec!["exit".to_owned(), "0".to_owned()],
         security: Security { run_as_user: Some(65534), allow_privilege_escalation: false, ..Security::default() },
+        // This also loads the default AppArmor profile, before any pod has to wait for that.
+        apparmor: AppArmor::DefaultIfAvailable,
         ..ContainerSpec::new("probe", 0, image, log)
     };
-    // This also loads the default AppArmor profile, before any pod has to wait for that.
-    let options = ContainerOptions { apparmor: AppArmor::DefaultIfAvailable, ..ContainerOptions::default() };
-    let started = runtime.start_container_with(UID, spec, options).await;
+    let started = runtime.start_container(UID, spec).await;
     started.map_err(|error| format!("cannot start a container: {error}"))?;
     loop {
         let sandbox = runtime.pod(UID).ok_or("the probe's sandbox vanished")?;

@@ -5,6 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use super::options::Options;
+
 /// In [`Config::dir`].
 pub(crate) const NETWORK_DIR: &str = "network";
 
@@ -26,8 +28,6 @@ pub struct Config {
     pub log_dir: PathBuf,
     /// Archives in this directory are imported at start.
     pub images_dir: PathBuf,
-    /// Registries (`host[:port]`) that are asked over plain HTTP.
-    pub insecure_registries: Vec<String>,
     /// The cgroup, relative to the root of each hierarchy, below which all pods stand.
     pub cgroup_root: String,
     /// The API, as user `system:node:<node_name>`.
@@ -44,6 +44,8 @@ pub struct Config {
     pub lease_renewal: std::time::Duration,
     /// A Lease this old means a dead node.
     pub lease_duration: std::time::Duration,
+    /// The settings that have a default.
+    pub options: Options,
 }
 
 /// The kubelet API's own certificate, and who signs its clients'.

@@ -19,7 +19,7 @@ pub use service::ServiceOptions;
 /// Takes the JSON of a static pod, and returns it with its defaults, or says what is wrong with it.
 pub type PodValidator = fn(&[u8]) -> Result<Vec<u8>, String>;
 
-/// Settings that have a default. Start from [`Options::default`] and change fields: later releases add more.
+/// Settings that have a default.
 #[derive(Debug, Clone, Args)]
 pub struct Options {
     /// Sysctls beyond the safe set that pods may set; names, or prefixes that end in `*`

@@ -17,7 +17,6 @@ use tokio::sync::{Notify, watch};
 use crate::base::checkpoint::Checkpoint;
 use crate::base::config::Config;
 use crate::base::contact::Contact;
-use crate::base::options::Options;
 use crate::devices::Devices;
 use crate::node::eviction::EvictionManager;
 use crate::node::fence::Fences;
@@ -38,7 +37,6 @@ pub(crate) struct Context {
     pub(crate) fences: Arc<Fences>,
     /// This node's own object, as the watch has brought it.
     pub(crate) node: watch::Receiver<Option<Node>>,
-    pub(crate) options: Options,
     pub(crate) eviction: Arc<EvictionManager>,
     pub(crate) runtime: Runtime,
     pub(crate) images: Images,

@@ -53,7 +53,7 @@ pub(crate) async fn stop_pods(context: &Context) {
         let pod = pod_of(&sandbox.spec.uid);
         stages.entry(stage(&pod, users.contains(&sandbox.spec.uid), lowest_user)).or_default().push((pod, sandbox));
     }
-    let mut budget = Budget::new(context.options.service.shutdown_grace_period);
+    let mut budget = Budget::new(context.config.options.service.shutdown_grace_period);
     while let Some((stage, pods)) = stages.pop_first() {
         let (began, limit) = (Instant::now(), budget.limit(stage, stages.len()));
         join_all(pods.iter().map(|(pod, sandbox)| stop_pod(context, pod, sandbox, limit))).await;

@@ -108,9 +108,10 @@ fn address(endpoint: &Endpoint) -> Option<IpAddr> {
 
 /// The same changes, with the agent's view of the masters applied.
 pub(super) fn translate(tasks: &mut Tasks, context: &Context, listed: Slices) -> Slices {
-    let Some(masters) = context.options.service.masters.clone() else { return listed };
+    let Some(masters) = context.config.options.service.masters.clone() else { return listed };
     let (sender, translated) = mpsc::channel(CHANGES_MAX);
-    let services = (!context.options.disabled.contains(Component::ServiceProxy)).then(|| context.services.clone());
+    let services =
+        (!context.config.options.disabled.contains(Component::ServiceProxy)).then(|| context.services.clone());
     tasks.spawn_until_stop("API endpoints", pass_on(masters, context.network.clone(), services, listed, sender));
     translated
 }

@@ -40,11 +40,11 @@ pub(super) struct Names {
 
 /// Starts cluster DNS, which needs no master.
 pub(super) async fn serve_names(tasks: &mut Tasks, context: &Context) -> io::Result<Names> {
-    let (config, options) = (&context.config, &context.options.network);
+    let (config, options) = (&context.config, &context.config.options.network);
     let zone = dns::Zone::new(&config.cluster_domain);
     let inputs = dns::Inputs { network: context.network.clone(), resolver_file: options.resolver_file().to_owned() };
     let port;
-    if context.options.disabled.contains(Component::Dns) {
+    if context.config.options.disabled.contains(Component::Dns) {
         dns::clean_up(&config.run_dir).await?;
         port = 0;
     } else if let Some(program) = &options.dns_program {
@@ -102,7 +102,8 @@ pub(super) fn start(
 }
 
 fn start_plugins(tasks: &mut Tasks, context: &Context, readiness: Arc<watch::Sender<Readiness>>) {
-    let Context { config, options, recorder, .. } = context;
+    let Context { config, recorder, .. } = context;
+    let options = &config.options;
     let report = move |plugins: Result<(), String>| {
         let plugins = plugins.map_err(Obstacle::Failed);
         readiness.send_if_modified(|readiness| std::mem::replace(&mut readiness.plugins, plugins) != readiness.plugins);
@@ -125,7 +126,7 @@ fn start_comparing_flags(tasks: &mut Tasks, context: &Context) {
         recorder.record(Event { about, severity: Severity::Warning, reason, message });
     };
     let masters = context.services.disabled_by_masters();
-    tasks.spawn_until_stop("disabled components", compare_flags(context.options.disabled, masters, warn));
+    tasks.spawn_until_stop("disabled components", compare_flags(context.config.options.disabled, masters, warn));
 }
 
 /// Warns as long as this agent's `--disable` and the masters' disagree on a component that needs both.
@@ -174,7 +175,7 @@ fn start_routes(
         let network = network.map_err(Obstacle::Failed);
         readiness.send_if_modified(|readiness| std::mem::replace(&mut readiness.network, network) != readiness.network);
     };
-    let options = &context.options.network;
+    let options = &context.config.options.network;
     let (port, implementation) = (options.wireguard_port, options.wireguard);
     let inputs = node_routes::Inputs {
         network: context.network.clone(),
@@ -217,7 +218,7 @@ fn name_nodes(
 
 fn start_load_balancer(tasks: &mut Tasks, context: &Context, readiness: watch::Receiver<Readiness>) -> Balancers {
     let config = &context.config;
-    let is_disabled = context.options.disabled.contains(Component::LoadBalancer);
+    let is_disabled = context.config.options.disabled.contains(Component::LoadBalancer);
     let balancers = Balancers::new(&config.node_name, config.node_ip, is_disabled);
     let inputs = load_balancer::Inputs {
         balancers: balancers.clone(),
@@ -250,15 +251,15 @@ fn start_service_proxy(tasks: &mut Tasks, context: &Context, names: Names, balan
     let (sender, slices) = mpsc::channel(CHANGES_MAX);
     tasks.spawn_until_stop("watch endpoint slices", follow(source(), sender));
     let slices = super::api_endpoints::translate(tasks, context, slices);
-    let is_disabled = context.options.disabled.contains(Component::ServiceProxy);
-    if is_disabled && !context.options.network.node_port_cidrs.is_empty() {
+    let is_disabled = context.config.options.disabled.contains(Component::ServiceProxy);
+    if is_disabled && !context.config.options.network.node_port_cidrs.is_empty() {
         tracing::warn!(
             "--node-port-cidrs has no effect without the service proxy: use kube-proxy's --nodeport-addresses"
         );
     }
     let proxy = match is_disabled {
         true => service_proxy::run_without_rules(inputs, services, slices, tasks.stop_token()),
-        false => service_proxy::run_with_events(inputs, context.recorder.clone(), services, slices, tasks.stop_token()),
+        false => service_proxy::run(inputs, context.recorder.clone(), services, slices, tasks.stop_token()),
     };
     tasks.spawn("services", proxy);
 }
@@ -278,7 +279,7 @@ impl Kubelet {
             readiness,
             contact: context.contact.clone(),
             fences: context.fences.clone(),
-            machine_shutdown: context.options.service.machine_shutdown.clone(),
+            machine_shutdown: context.config.options.service.machine_shutdown.clone(),
             table: context.table.clone(),
         })
     }

@@ -46,7 +46,8 @@ impl Subject for Node {
     }
 
     async fn test(&self) -> Result<(), String> {
-        let Context { config, runtime, images, network, options, .. } = &*self.context;
+        let Context { config, runtime, images, network, .. } = &*self.context;
+        let options = &config.options;
         let container = self_test::once(runtime, images, &config.run_dir).await;
         let is_starting = !self.has_run_container.fetch_or(container.is_ok(), Ordering::Relaxed);
         if is_starting && !options.service.machine_shutdown.is_cancelled() {

@@ -27,7 +27,6 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use crate::base::config::Config;
-use crate::base::options::Options;
 use crate::server::Identity;
 
 /// The name in every node's serving certificate. The common name tells nodes apart.
@@ -41,7 +40,8 @@ const MASTER_TIMEOUT: Duration = Duration::from_secs(2);
 const ACCESS_LIFE: Duration = Duration::from_secs(60);
 
 /// The way to the other nodes, unless sharing is turned off.
-pub(crate) fn other_nodes(config: &Config, options: &Options) -> Option<Arc<dyn Peers>> {
+pub(crate) fn other_nodes(config: &Config) -> Option<Arc<dyn Peers>> {
+    let options = &config.options;
     let masters = options.service.masters.clone().filter(|_| !options.images.disable_image_sharing)?;
     Some(Arc::new(Link { kube: config.client.clone(), masters }))
 }
@@ -236,12 +236,7 @@ mod tests {
     #[tokio::test]
     async fn another_node_is_served_only_with_a_masters_consent() {
         let dir = tempfile::tempdir().unwrap();
-        let config = image::Config {
-            dir: dir.path().into(),
-            archives: None,
-            insecure_registries: Vec::new(),
-            parallel_pulls: 1,
-        };
+        let config = image::Config::new(dir.path().into());
         let images = Images::open(config).await.unwrap();
 
         for (code, body, expected) in [

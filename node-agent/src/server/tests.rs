@@ -26,7 +26,6 @@ pub(super) fn config(dir: &Path, client: kube::Client) -> Config {
         run_dir: dir.into(),
         log_dir: dir.into(),
         images_dir: dir.into(),
-        insecure_registries: Vec::new(),
         cgroup_root: "none".into(),
         client,
         tls: Authority::new().server(),
@@ -35,6 +34,7 @@ pub(super) fn config(dir: &Path, client: kube::Client) -> Config {
         max_pods: 110,
         lease_renewal: Duration::from_secs(3),
         lease_duration: Duration::from_secs(10),
+        options: crate::Options::default(),
     }
 }
 

@@ -28,7 +28,7 @@ impl Drop for Disk {
 
 fn start_with(host: &mut Host, options: Options) {
     let stop = CancellationToken::new();
-    let run = node_agent::run_with(host.config(), options, stop.clone());
+    let run = node_agent::run(node_agent::Config { options, ..host.config() }, stop.clone());
     host.agent = Some((stop, tokio::spawn(async move { run.await.unwrap() })));
 }
 

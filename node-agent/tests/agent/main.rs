@@ -105,7 +105,6 @@ impl Host {
             run_dir: dir.join("run"),
             log_dir: dir.join("log"),
             images_dir: dir.join("archives"),
-            insecure_registries: Vec::new(),
             cgroup_root: format!("kontiki-test{name}"),
             client: self.api.client(),
             tls: ServerTls {
@@ -117,6 +116,7 @@ impl Host {
             max_pods: 110,
             lease_renewal: Duration::from_millis(200),
             lease_duration: self.lease_duration,
+            options: node_agent::Options::default(),
         }
     }
 
@@ -132,7 +132,7 @@ impl Host {
         options.network.plugins.cni_conf_dir = self.dir.path().join("cni");
         options.network.plugins.cni_bin_dir = vec![self.dir.path().join("cni"), "/usr/lib/cni".into()];
         options.cdi_dirs = Some(vec![self.dir.path().join("cdi")]);
-        let run = node_agent::run_with(self.config(), options, stop.clone());
+        let run = node_agent::run(Config { options, ..self.config() }, stop.clone());
         let task = tokio::spawn(async move { run.await.unwrap() });
         self.agent = Some((stop, task));
     }

@@ -16,8 +16,7 @@ const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 
 /// Serves the demo program as an image, with the response status that the sender holds. Returns the image's name.
 async fn registry(dir: &Path) -> (String, watch::Sender<StatusCode>) {
-    let store =
-        image::Config { dir: dir.to_owned(), archives: None, insecure_registries: Vec::new(), parallel_pulls: 1 };
+    let store = image::Config::new(dir.to_owned());
     let demo = Images::open(store).await.unwrap().get("kontiki.io/demo:1").await.unwrap().unwrap();
     let tar = Command::new("tar").args(["-cf", "-", "demo"]).current_dir(&demo.layers[0]).output().unwrap().stdout;
     let mut files = BTreeMap::new();

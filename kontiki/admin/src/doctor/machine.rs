@@ -69,11 +69,11 @@ pub(super) async fn check(role: Role, dir: Option<&Path>) -> Findings {
         if let Some(node) = node.as_ref().filter(|_| !plan.master) {
             ranges = kontiki_agent::cluster_ranges(&agent.dir, node).await;
         }
-        plan.ports.extend(kontiki_preflight::node_ports_with(has_pod_network));
+        plan.ports.extend(kontiki_preflight::node_ports(has_pod_network));
         plan.address = plan.address.or(agent.node_address.first().copied()).or(node.map(|node| node.address));
         plan.dirs.push(agent.dir.clone());
     }
-    let mut findings = kontiki_preflight::machine_with(&plan, ranges.as_ref().map(|ranges| ranges.pods.as_str()));
+    let mut findings = kontiki_preflight::machine(&plan, ranges.as_ref().map(|ranges| ranges.pods.as_str()));
     if plan.pods {
         let finding = match findings.failed() {
             true => Finding::skipped("container", "a test container is run once the failures are fixed"),

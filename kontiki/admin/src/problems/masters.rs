@@ -322,7 +322,14 @@ mod tests {
             ..Leaf::default()
         };
         let (pair, authority) = (authority.issue(&leaf).unwrap(), authority.cert().to_owned());
-        let mut config = (*kontiki_pki::tls::server_config(&authority, &pair).unwrap().0).clone();
+        let mut config = (*kontiki_pki::tls::server_config(
+            kontiki_pki::tls::ClientVerifier::new(&authority).expect("a CA"),
+            &authority,
+            &pair,
+        )
+        .unwrap()
+        .0)
+            .clone();
         let access = ApiAccess { servers: Vec::new(), authority, identity: Some(pair), token: None };
         let now = apimachinery::clock::since_epoch();
         for time in [Duration::ZERO, now, now + Duration::from_secs(400 * 86_400)] {

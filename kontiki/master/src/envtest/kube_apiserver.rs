@@ -98,7 +98,7 @@ pub fn run(mut args: KubeApiserverArgs) -> Result<()> {
         let listener = listener.with_context(|| format!("cannot listen at --bind-address and --secure-port {port}"))?;
         let (client_ca, identity) = (read(&args.client_ca_file)?, Pair::load(&args.cert_dir, "apiserver")?);
         let verifier = ClientVerifier::new(&client_ca).context("--client-ca-file must hold certificates in PEM")?;
-        let (serving, _) = tls::server_config_with(verifier, "", &identity)?;
+        let (serving, _) = tls::server_config(verifier, "", &identity)?;
         let dir = etcd::data_dir(&args.etcd_servers).await;
         let dir = dir.context("--etcd-servers must name the etcd that `kontiki envtest` made")?.join("kontiki");
         files::private_folder(&dir)?;

@@ -34,7 +34,12 @@ impl Cluster {
     /// An agent with the certificate of `name`, which says `text`.
     fn agent(&self, name: &str, text: &'static str) -> Arc<Accept> {
         let leaf = Leaf { common_name: name.into(), dns_names: vec![name.into()], server: true, ..Leaf::default() };
-        let (config, _) = tls::server_config(self.authority.cert(), &self.authority.issue(&leaf).unwrap()).unwrap();
+        let (config, _) = tls::server_config(
+            tls::ClientVerifier::new(self.authority.cert()).expect("a CA"),
+            self.authority.cert(),
+            &self.authority.issue(&leaf).unwrap(),
+        )
+        .unwrap();
         Arc::new(move |stream: Box<dyn Socket>| {
             let accepted = TlsAcceptor::from(config.clone()).accept(stream);
             let serve = async move {

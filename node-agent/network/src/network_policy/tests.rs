@@ -76,8 +76,14 @@ async fn attach(dir: PathBuf) -> (Vec<End>, Vec<String>) {
         ip link add up0 type veth peer name up1; for link in lo up0 up1; do ip link set $link up; done
         ip address add {v4}/24 dev up0; ip address add {v6}/64 dev up0 nodad"
     ));
-    let settings =
-        Settings { agent: "a".to_owned(), run_dir: dir.clone(), state_dir: dir, node_ip: v4.parse().unwrap() };
+    let settings = Settings {
+        agent: "a".to_owned(),
+        run_dir: dir.clone(),
+        state_dir: dir,
+        node_ip: v4.parse().unwrap(),
+        routing: crate::network::PodRouting::Auto,
+        mtu: None,
+    };
     let network = PodNetwork::open(settings).await.unwrap();
     network.set_pod_cidrs(vec!["10.244.1.0/24".parse().unwrap(), "fd00:244::/64".parse().unwrap()]).await.unwrap();
     let (mut ends, mut links) = (Vec::new(), Vec::new());

@@ -49,6 +49,8 @@ fn on_a_host<F: Future<Output = ()>>(test: impl FnOnce(Settings) -> F + Send + '
         run_dir: host.dir.path().join("run"),
         state_dir: host.dir.path().join("state"),
         node_ip: NODE.parse().unwrap(),
+        routing: crate::network::PodRouting::Auto,
+        mtu: None,
     };
     netns::within(&path, move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

@@ -23,7 +23,7 @@ use kontiki_api::{
 use tokio::time::{Instant, sleep};
 
 use super::{
-    Error, Image, Images, Settings, archive, blocking,
+    Config, Error, Image, Images, archive, blocking,
     client::Failure,
     digest::Digest,
     index::{Grant, Index},
@@ -70,7 +70,7 @@ pub(super) fn archive_of_latest(index: &Index, reference: &Reference) -> Option<
 impl Images {
     /// This node's import of a name that the archive at `path` has, unless another node has a later one.
     pub(super) async fn last_import(&self, reference: &Reference, path: PathBuf) -> Result<Option<Arc<Image>>, Error> {
-        let (name, answers) = (reference.to_string(), ask_after_imports(&self.inner.settings, reference).await);
+        let (name, answers) = (reference.to_string(), ask_after_imports(&self.inner.config, reference).await);
         let last = newest(&answers, &self.inner.store.index().answer(&name));
         match last {
             Some(import) if !import.holders.is_empty() => return Ok(None),
@@ -98,7 +98,7 @@ impl Pull<'_> {
     /// The last import, if this node has an archive of this `latest`.
     pub(super) async fn import_after_own(&self) -> Option<Import> {
         archive_of_latest(&self.store.index(), self.reference).filter(|_| self.takes_imports())?;
-        let answers = ask_after_imports(self.settings, self.reference).await;
+        let answers = ask_after_imports(self.config, self.reference).await;
         newest(&answers, &self.own())
     }
 
@@ -120,7 +120,7 @@ impl Pull<'_> {
         if self.takes_imports() {
             sleep(if self.insists_on_registry() { LONG_SILENCE } else { SILENCE }).await;
             if is_silent() {
-                let answers = ask_after_imports(self.settings, self.reference).await;
+                let answers = ask_after_imports(self.config, self.reference).await;
                 if let Some(import) =
                     newest(&answers, &self.own()).filter(|_| !self.bars_imports(&answers) && is_silent())
                 {
@@ -137,11 +137,11 @@ impl Pull<'_> {
         if is_down && let Some(image) = self.use_fallback(&failure) {
             return Ok(image);
         }
-        let takes_pulled = self.settings.peers.is_some() && is_down && !self.is_always;
+        let takes_pulled = self.config.peers.is_some() && is_down && !self.is_always;
         if self.report.is_resolved.load(Ordering::Relaxed) || !(takes_pulled || self.takes_imports()) {
             return Err(failure);
         }
-        let mut answers = ask(self.settings, self.reference, Vec::new()).await;
+        let mut answers = ask(self.config, self.reference, Vec::new()).await;
         let pulled = if takes_pulled { self.admitted(&answers, has_credentials).await } else { None };
         if let Some(Pulled { digest, grant, holders }) = pulled {
             tracing::info!(image = %self.reference, failure, "the registry is down: using the image of other nodes");
@@ -152,7 +152,7 @@ impl Pull<'_> {
             return Err(failure);
         }
         if is_importing(&answers) {
-            answers = ask_after_imports(self.settings, self.reference).await;
+            answers = ask_after_imports(self.config, self.reference).await;
         }
         match newest(&answers, &self.own()) {
             Some(_) if self.bars_imports(&answers) => Err(format!(
@@ -212,7 +212,7 @@ impl Pull<'_> {
         let pinned = self.reference.digest();
         let pulled = match fingerprints.is_empty() {
             true => commonest(answers, pinned, has_credentials),
-            false => commonest(&ask(self.settings, self.reference, fingerprints).await, pinned, has_credentials),
+            false => commonest(&ask(self.config, self.reference, fingerprints).await, pinned, has_credentials),
         };
         if pulled.is_none() && !private.is_empty() {
             let note = "other nodes have it, but only for pods with a pull secret that it was pulled with or, if it was \
@@ -224,10 +224,10 @@ impl Pull<'_> {
     }
 }
 
-async fn ask_after_imports(settings: &Settings, reference: &Reference) -> Answers {
+async fn ask_after_imports(config: &Config, reference: &Reference) -> Answers {
     let deadline = Instant::now() + IMPORT_TIMEOUT;
     loop {
-        let answers = ask(settings, reference, Vec::new()).await;
+        let answers = ask(config, reference, Vec::new()).await;
         if !is_importing(&answers) || Instant::now() > deadline {
             return answers;
         }
@@ -235,8 +235,8 @@ async fn ask_after_imports(settings: &Settings, reference: &Reference) -> Answer
     }
 }
 
-async fn ask(settings: &Settings, reference: &Reference, fingerprints: Vec<String>) -> Answers {
-    let Some(peers) = &settings.peers else { return Vec::new() };
+async fn ask(config: &Config, reference: &Reference, fingerprints: Vec<String>) -> Answers {
+    let Some(peers) = &config.peers else { return Vec::new() };
     let (question, repository) = (Question::Name(reference.to_string()), reference.repository());
     let survey = Survey { question, repository, skip: Vec::new(), claim: None, fingerprints };
     match peers.survey(&survey).await {

@@ -143,13 +143,8 @@ impl Registries {
     }
 
     /// Where to ask for an image, in order. The registry itself comes last; without `fallback`, only if it has no
-    /// mirrors. `plain` says that the registry itself speaks HTTP.
-    pub(super) fn endpoints(
-        &self,
-        reference: &Reference,
-        plain: bool,
-        fallback: bool,
-    ) -> Result<Vec<Endpoint>, String> {
+    /// mirrors.
+    pub(super) fn endpoints(&self, reference: &Reference, fallback: bool) -> Result<Vec<Endpoint>, String> {
         let registry = reference.registry();
         let mut endpoints = Vec::new();
         if let Some(mirror) = self.mirrors.get(registry).or_else(|| self.mirrors.get(ANY)) {
@@ -158,7 +153,7 @@ impl Registries {
             }
         }
         let has_tls = self.hosts.get(registry).is_some_and(|host| host.tls.is_some());
-        let scheme = if plain || (is_loopback(registry) && !has_tls) { "http" } else { "https" };
+        let scheme = if is_loopback(registry) && !has_tls { "http" } else { "https" };
         let url = endpoint_url(&format!("{scheme}://{registry}"))?;
         let is_listed = endpoints.iter().any(|other| other.url == url && other.repository == reference.path());
         if endpoints.is_empty() || (fallback && !is_listed) {
@@ -307,7 +302,7 @@ configs:
 
     fn endpoints(image: &str, fallback: bool) -> Vec<Endpoint> {
         let registries = Registries::parse(FILE, Path::new("/etc/k")).unwrap();
-        registries.endpoints(&Reference::parse(image).unwrap(), false, fallback).unwrap()
+        registries.endpoints(&Reference::parse(image).unwrap(), fallback).unwrap()
     }
 
     #[test]

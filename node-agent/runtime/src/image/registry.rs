@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::{
-    Credential, Error, Image, Pulled, Settings, blocking,
+    Config, Credential, Error, Image, Pulled, blocking,
     client::{Client, Connection, Failure},
     digest::Digest,
     fallback::SILENT,
@@ -40,15 +40,13 @@ const PART_PATIENCE: u32 = 4;
 /// One pull.
 pub(super) struct Pull<'a> {
     pub(super) store: &'a Arc<Store>,
-    pub(super) settings: &'a Settings,
+    pub(super) config: &'a Config,
     pub(super) serving: &'a Serving,
     pub(super) reference: &'a Reference,
     /// Those that match the image, in the order in which they are tried.
     pub(super) secrets: &'a [PullSecret],
     /// Bounds the downloads of this registry's images.
     pub(super) permits: &'a Semaphore,
-    /// The registry speaks plain HTTP.
-    pub(super) plain: bool,
     /// The policy is `Always`.
     pub(super) is_always: bool,
     /// The image that the container ran before.
@@ -118,9 +116,9 @@ impl From<Error> for Failure {
 impl Pull<'_> {
     pub(super) async fn run(&self) -> Result<Pulled, Error> {
         let failed = |message| Error::Pull { image: self.reference.to_string(), message };
-        let settings = self.settings.clone();
-        let registries = blocking(move || Ok(settings.registries())).await?.map_err(failed)?;
-        let endpoints = registries.endpoints(self.reference, self.plain, self.settings.default_endpoint);
+        let config = self.config.clone();
+        let registries = blocking(move || Ok(config.registries())).await?.map_err(failed)?;
+        let endpoints = registries.endpoints(self.reference, self.config.default_endpoint);
         let endpoints = endpoints.map_err(failed)?;
         let import = if self.reference.names_registry() { None } else { self.import_after_own().await };
         let result = match import {
@@ -141,7 +139,7 @@ impl Pull<'_> {
     }
 
     async fn registry_or_nodes(&self, endpoints: Vec<Endpoint>) -> Result<Image, String> {
-        let has_provider = self.settings.credential_providers.as_ref().is_some_and(|all| all.matches(self.reference));
+        let has_provider = self.config.credential_providers.as_ref().is_some_and(|all| all.matches(self.reference));
         let has_credentials = has_provider || endpoints.iter().any(Endpoint::has_credentials);
         tokio::select! {
             result = self.try_endpoints(endpoints) => match result {
@@ -174,7 +172,7 @@ impl Pull<'_> {
     }
 
     async fn try_endpoint(&self, endpoint: Endpoint) -> Result<Image, Failure> {
-        let (timeout, has_responded) = (self.settings.progress_deadline, Arc::clone(&self.report.has_responded));
+        let (timeout, has_responded) = (self.config.progress_deadline, Arc::clone(&self.report.has_responded));
         let connection = blocking(move || Ok(Connection::new(endpoint, timeout, has_responded))).await??;
         let mut refusal = None;
         for secret in self.secrets {
@@ -197,7 +195,7 @@ impl Pull<'_> {
 
     /// The node's credentials from its plugins. They are the registry's, so no mirror gets them.
     async fn provided(&self, endpoint: &Endpoint) -> Vec<Credential> {
-        let providers = self.settings.credential_providers.as_ref().filter(|_| endpoint.mirror_of.is_none());
+        let providers = self.config.credential_providers.as_ref().filter(|_| endpoint.mirror_of.is_none());
         let Some(providers) = providers else { return Vec::new() };
         let (credentials, failures) = providers.credentials(self.reference).await;
         for failure in failures {
@@ -237,7 +235,7 @@ impl Pull<'_> {
 
     /// For a manifest, a configuration or a layer.
     pub(super) fn retries_of_part(&self) -> Retries<'_> {
-        self.retries(self.settings.progress_deadline.saturating_mul(PART_PATIENCE))
+        self.retries(self.config.progress_deadline.saturating_mul(PART_PATIENCE))
     }
 
     /// Asks by HEAD, which registries do not count against their rate limits.

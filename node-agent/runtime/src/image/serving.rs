@@ -124,7 +124,7 @@ impl Drop for Underway<'_> {
 impl Images {
     /// Whether this node shares images with others.
     pub fn is_shared(&self) -> bool {
-        self.inner.settings.peers.is_some()
+        self.inner.config.peers.is_some()
     }
 
     /// The nodes that pull the image for all, after this claim.

@@ -135,8 +135,7 @@ impl<'a> Sources<'a> {
         client: Option<&'a Client<'a>>,
         holders: Vec<Peer>,
     ) -> Result<Self, Error> {
-        let neighbours =
-            pull.settings.peers.as_ref().map(|peers| Neighbours::new(peers.as_ref(), pull, image, holders));
+        let neighbours = pull.config.peers.as_ref().map(|peers| Neighbours::new(peers.as_ref(), pull, image, holders));
         attempt.begin().await.map_err(Error::store(format!("adding {image}")))?;
         Ok(Self { pull, client, neighbours, attempt, pins: Mutex::default() })
     }

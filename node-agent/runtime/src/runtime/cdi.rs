@@ -11,7 +11,7 @@ use std::{
 use apimachinery::codec::yaml;
 use serde::Deserialize;
 
-use super::{ContainerOptions, ContainerSpec, Device, Hook, Mount, Propagation};
+use super::{ContainerSpec, Device, Hook, Mount, Propagation};
 
 const FILE_MIB_MAX: u64 = 10;
 
@@ -129,16 +129,16 @@ impl Edits {
     }
 
     /// Changes a container accordingly.
-    pub fn apply(self, spec: &mut ContainerSpec, options: &mut ContainerOptions) {
+    pub fn apply(self, spec: &mut ContainerSpec) {
         spec.env.extend(self.env);
         for (mount, flags) in self.mounts {
             spec.mounts.retain(|other| other.target != mount.target);
-            options.mount_options.insert(mount.target.clone(), flags);
+            spec.mount_options.insert(mount.target.clone(), flags);
             spec.mounts.push(mount);
         }
         spec.security.supplemental_groups.extend(self.groups);
-        options.devices.extend(self.devices);
-        options.hooks.extend(self.hooks);
+        spec.devices.extend(self.devices);
+        spec.hooks.extend(self.hooks);
     }
 
     fn add(&mut self, edits: &ContainerEdits) -> Result<(), String> {

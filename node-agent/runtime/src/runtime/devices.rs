@@ -9,7 +9,7 @@ use std::{
 use serde::Deserialize;
 
 use super::{
-    ContainerOptions,
+    ContainerSpec,
     protocol::{DeviceSetup, HookSetup},
 };
 use crate::cgroup::AllowedDevice;
@@ -125,12 +125,12 @@ pub(super) fn add_granted(mut all: Vec<DeviceSetup>, granted: &[Device]) -> Vec<
 }
 
 /// What the container may open besides the harmless devices.
-pub(super) fn allowed(options: &ContainerOptions) -> Vec<AllowedDevice> {
-    let granted = options.devices.iter().map(|device| {
+pub(super) fn allowed(spec: &ContainerSpec) -> Vec<AllowedDevice> {
+    let granted = spec.devices.iter().map(|device| {
         let Device { block, major, minor, read, write, .. } = *device;
         AllowedDevice { block, major, minor, read, write }
     });
-    options.block_devices.iter().copied().map(AllowedDevice::from).chain(granted).collect()
+    spec.block_devices.iter().copied().map(AllowedDevice::from).chain(granted).collect()
 }
 
 /// The namespaces of this thread, by a path that is valid in other processes too.

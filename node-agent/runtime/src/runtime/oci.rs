@@ -7,7 +7,7 @@ use std::{io, path::PathBuf, process::Stdio, time::Duration};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AppArmor, ContainerOptions, ContainerSpec, Error, Propagation, Resources, Runtime, SandboxOptions, SandboxSpec,
+    AppArmor, ContainerSpec, Error, Propagation, Resources, Runtime, SandboxOptions, SandboxSpec,
     pod::Pod,
     protocol::{ContainerSetup, GvisorSetup, OCI_PATH, OciSetup},
     record::SandboxRecord,
@@ -82,15 +82,15 @@ fn refuse(program: &str, unsupported: &[(bool, &str)]) -> Result<(), Error> {
 }
 
 /// What gVisor would leave out without a word.
-fn check_gvisor(program: &str, pod: &Resources, spec: &ContainerSpec, options: &ContainerOptions) -> Result<(), Error> {
+fn check_gvisor(program: &str, pod: &Resources, spec: &ContainerSpec) -> Result<(), Error> {
     let own = &spec.resources;
     let unsupported = [
         (spec.security.privileged, "a privileged container"),
-        (options.seccomp_profile.is_some(), "a Localhost seccomp profile"),
-        (matches!(options.apparmor, AppArmor::Localhost(_)), "a Localhost AppArmor profile"),
-        (!options.block_devices.is_empty(), "volumeDevices"),
-        (!options.devices.is_empty() || !options.hooks.is_empty(), "device files or CDI hooks"),
-        (!options.pod_huge_pages.is_empty() || !options.huge_pages.is_empty(), "huge pages"),
+        (spec.seccomp_profile.is_some(), "a Localhost seccomp profile"),
+        (matches!(spec.apparmor, AppArmor::Localhost(_)), "a Localhost AppArmor profile"),
+        (!spec.block_devices.is_empty(), "volumeDevices"),
+        (!spec.devices.is_empty() || !spec.hooks.is_empty(), "device files or CDI hooks"),
+        (!spec.pod_huge_pages.is_empty() || !spec.huge_pages.is_empty(), "huge pages"),
         (spec.mounts.iter().any(|mount| mount.propagation != Propagation::Private), "mountPropagation"),
         // All containers are in one cgroup, so only the pod's limits hold.
         (own.memory_limit.is_some() && pod.memory_limit.is_none(), "a memory limit on only some of its containers"),
@@ -137,19 +137,18 @@ impl Runtime {
         pod: &Pod,
         id: &str,
         spec: &ContainerSpec,
-        options: &ContainerOptions,
         setup: &mut ContainerSetup,
     ) -> Result<(), Error> {
         let Some(runtime) = &pod.record.oci else { return Ok(()) };
         if runtime.is_gvisor {
             let limits = pod.resources.lock().clone();
-            check_gvisor(runtime.command.first().map_or("", String::as_str), &limits, spec, options)?;
+            check_gvisor(runtime.command.first().map_or("", String::as_str), &limits, spec)?;
             let group = pod.group.join(GVISOR_GROUP);
             setup.oom_events = self.inner.cgroups.placement(&group, &Resources::default()).oom_events;
         }
         let sandbox = runtime.is_gvisor.then(|| sandbox_id(&pod.record));
         let place = config::Place { pod: &pod.record, id, group: &pod.group.join(id), sandbox: sandbox.as_deref() };
-        setup.oci = Some(config::container(&place, spec, options, setup));
+        setup.oci = Some(config::container(&place, spec, setup));
         Ok(())
     }
 }

@@ -32,12 +32,7 @@ pub(super) fn shm(pod_dir: &Path, spec: &SandboxSpec) -> PathBuf {
 
 impl Runtime {
     /// Makes a pod: cgroup, shim, namespaces. A failure leaves nothing behind.
-    pub async fn run_pod_sandbox(&self, spec: SandboxSpec) -> Result<(), Error> {
-        self.run_pod_sandbox_with(spec, SandboxOptions::default()).await
-    }
-
-    /// As [`Runtime::run_pod_sandbox`], with further namespaces.
-    pub async fn run_pod_sandbox_with(&self, spec: SandboxSpec, options: SandboxOptions) -> Result<(), Error> {
+    pub async fn run_pod_sandbox(&self, spec: SandboxSpec, options: SandboxOptions) -> Result<(), Error> {
         check_uid(&spec.uid)?;
         let uid = spec.uid.clone();
         let invalid = |text: &str| Error::Invalid(text.to_owned());

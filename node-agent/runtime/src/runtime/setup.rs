@@ -10,7 +10,7 @@ use std::{
 };
 
 use super::{
-    ContainerOptions, ContainerSpec, Error, Propagation, Seccomp, StartError, StartReason, capabilities, devices,
+    ContainerSpec, Error, Propagation, Seccomp, StartError, StartReason, capabilities, devices,
     protocol::{BindSetup, ContainerSetup, DeviceSetup, FilesystemSetup, UserSetup},
     record::SandboxRecord,
     seccomp,
@@ -75,8 +75,8 @@ pub(super) struct Node<'a> {
     pub(super) apparmor: Option<String>,
 }
 
-pub(super) fn has_private_pid(pod: &SandboxRecord, options: &ContainerOptions) -> bool {
-    !pod.spec.host_pid && !pod.share_pid && options.pid_namespace_of.is_none()
+pub(super) fn has_private_pid(pod: &SandboxRecord, spec: &ContainerSpec) -> bool {
+    !pod.spec.host_pid && !pod.share_pid && spec.pid_namespace_of.is_none()
 }
 
 /// Privileges in a user namespace do not reach the node's devices.
@@ -88,7 +88,6 @@ pub(super) fn has_all_devices(pod: &SandboxRecord, spec: &ContainerSpec) -> bool
 pub(super) fn container(
     pod: &SandboxRecord,
     spec: &ContainerSpec,
-    options: &ContainerOptions,
     node: &Node<'_>,
     places: Places,
     placement: Placement,
@@ -97,12 +96,12 @@ pub(super) fn container(
     let config = &spec.image.config;
     let held = capabilities::of(security, node.capabilities)?;
     let open = security.privileged || security.unmasked_proc;
-    let seccomp = match (&options.seccomp_profile, security.seccomp) {
+    let seccomp = match (&spec.seccomp_profile, security.seccomp) {
         _ if security.privileged => Vec::new(),
         (Some(profile), _) => {
             profile.compile(held).map_err(|message| StartError { reason: StartReason::Create, message })?
         }
-        (None, Seccomp::RuntimeDefault) => seccomp::default_filter(held, options.refuse_socketcall),
+        (None, Seccomp::RuntimeDefault) => seccomp::default_filter(held, spec.refuse_socketcall),
         (None, Seccomp::Unconfined) => Vec::new(),
     };
     // An overlay takes no directory twice, and the topmost copy of a layer hides the others.
@@ -121,18 +120,18 @@ pub(super) fn container(
         node_cgroups: security.privileged && pod.first_id.is_none(),
         args: command(spec, config)?,
         env: environment(if pod.spec.hostname.is_empty() { &node.hostname } else { &pod.spec.hostname }, spec, config)?,
-        binary_env: options.binary_env.clone(),
+        binary_env: spec.binary_env.clone(),
         cwd: working_dir(spec, config)?,
-        user: user(spec, options, config)?,
+        user: user(spec, config)?,
         filesystems: filesystems(security.privileged, node.cgroup_views, pod.first_id.unwrap_or(0)),
-        devices: devices::add_granted(usual, &options.devices),
+        devices: devices::add_granted(usual, &spec.devices),
         masked_paths: if open { Vec::new() } else { owned(&MASKED) },
         read_only_paths,
-        binds: binds(pod, spec, options, places.shm)?,
+        binds: binds(pod, spec, places.shm)?,
         capabilities: held,
         no_new_privs: !security.allow_privilege_escalation,
         seccomp,
-        private_pid: has_private_pid(pod, options),
+        private_pid: has_private_pid(pod, spec),
         // Never the shim's own score, which a new process inherits.
         oom_score_adj: spec.resources.oom_score_adj.or(Some(0)),
         cgroup2: placement.cgroup2,
@@ -141,13 +140,13 @@ pub(super) fn container(
         log_path: spec.log_path.clone(),
         stdin: spec.stdin,
         terminal: spec.terminal,
-        pid_namespace_of: options.pid_namespace_of.clone(),
+        pid_namespace_of: spec.pid_namespace_of.clone(),
         apparmor: node.apparmor.clone(),
-        partial_last_line: options.partial_last_line,
+        partial_last_line: spec.partial_last_line,
         oci: None,
-        hooks: options.hooks.iter().map(super::Hook::setup).collect(),
-        annotations: options.annotations.clone(),
-        node_namespaces: if options.hooks.is_empty() { PathBuf::new() } else { devices::node_namespaces() },
+        hooks: spec.hooks.iter().map(super::Hook::setup).collect(),
+        annotations: spec.annotations.clone(),
+        node_namespaces: if spec.hooks.is_empty() { PathBuf::new() } else { devices::node_namespaces() },
     })
 }
 
@@ -213,7 +212,7 @@ fn working_dir(spec: &ContainerSpec, config: &ImageConfig) -> Result<String, Err
 }
 
 /// The shim checks the IDs again, with those from the image's account files. But a pod's shim may be older.
-fn user(spec: &ContainerSpec, options: &ContainerOptions, config: &ImageConfig) -> Result<UserSetup, Error> {
+fn user(spec: &ContainerSpec, config: &ImageConfig) -> Result<UserSetup, Error> {
     let security = &spec.security;
     let name = security.run_as_user.map_or_else(|| config.user.clone(), |uid| uid.to_string());
     let is_out_of_range = |id: &&str| {
@@ -231,7 +230,7 @@ fn user(spec: &ContainerSpec, options: &ContainerOptions, config: &ImageConfig) 
         non_root: security.run_as_non_root,
         groups: security.supplemental_groups.clone(),
         strict_groups: security.strict_groups,
-        keep_primary_group: options.keep_primary_group,
+        keep_primary_group: spec.keep_primary_group,
     })
 }
 
@@ -323,12 +322,7 @@ fn host_devices(dev: &Path) -> Result<Vec<DeviceSetup>, Error> {
     Ok(found)
 }
 
-fn binds(
-    pod: &SandboxRecord,
-    spec: &ContainerSpec,
-    options: &ContainerOptions,
-    shm: PathBuf,
-) -> Result<Vec<BindSetup>, Error> {
+fn binds(pod: &SandboxRecord, spec: &ContainerSpec, shm: PathBuf) -> Result<Vec<BindSetup>, Error> {
     let shared_memory =
         BindSetup { source: shm, target: PathBuf::from("/dev/shm"), owned_by_pod: true, ..BindSetup::default() };
     let mut volumes = Vec::new();
@@ -346,7 +340,7 @@ fn binds(
             return Err(Error::Invalid(format!("mount {at}: bidirectional propagation needs hostUsers: true")));
         }
         volumes.push(BindSetup {
-            attributes: attributes(options.mount_options.get(&target).map_or(&[], Vec::as_slice))?,
+            attributes: attributes(spec.mount_options.get(&target).map_or(&[], Vec::as_slice))?,
             owned_by_pod: false,
             source: mount.source.clone(),
             target,
@@ -430,7 +424,7 @@ mod tests {
         let sandbox = SandboxSpec { hostname: hostname.to_owned(), ..SandboxSpec::default() };
         let places = Places { upper: "/u".into(), work: "/w".into(), attach_at: "/r".into(), shm: "/s".into() };
         let node = Node { capabilities: u64::MAX, cgroup_views: &[], hostname: "node-0".to_owned(), apparmor: None };
-        container(&SandboxRecord::new(sandbox), spec, &ContainerOptions::default(), &node, places, Placement::default())
+        container(&SandboxRecord::new(sandbox), spec, &node, places, Placement::default())
     }
 
     #[test]

@@ -12,8 +12,8 @@ use linux::{capacity, files};
 use ring::digest;
 
 use super::{
-    AppArmor, ContainerOptions, ContainerSpec, ContainerState, ContainerStatus, Error, Runtime, StartError,
-    StartReason, User, blocking, devices,
+    AppArmor, ContainerSpec, ContainerState, ContainerStatus, Error, Runtime, StartError, StartReason, User, blocking,
+    devices,
     pod::Pod,
     programs::sealed_file,
     protocol::{Failure, Reply, Request, SPEC_MAX},
@@ -27,27 +27,17 @@ impl Runtime {
     /// Starts a container; returns when its program is executed. A failed start leaves nothing behind. The same start
     /// (pod, name, attempt) again returns the container as it is.
     pub async fn start_container(&self, pod_uid: &str, spec: ContainerSpec) -> Result<ContainerStatus, Error> {
-        self.start_container_with(pod_uid, spec, ContainerOptions::default()).await
-    }
-
-    /// As [`Runtime::start_container`], with further settings.
-    pub async fn start_container_with(
-        &self,
-        pod_uid: &str,
-        spec: ContainerSpec,
-        options: ContainerOptions,
-    ) -> Result<ContainerStatus, Error> {
         let pod = self.find(pod_uid)?;
         let _changes = pod.changes.lock().await;
         check_name(&spec.name)?;
-        check_shim(&pod, &options)?;
-        let record = self.record(&pod, &spec, &options)?;
+        check_shim(&pod, &spec)?;
+        let record = self.record(&pod, &spec)?;
         let id = record.id.clone();
         if let Some(status) = pod.container(&id) {
             return Ok(status);
         }
         pod.add(record.clone(), ContainerState::Created);
-        let result = self.create(&pod, &spec, &options, record).await;
+        let result = self.create(&pod, &spec, record).await;
         if let Err(error) = result {
             pod.drop_container(&id);
             if let Err(cleanup) = self.delete(&pod, &id).await {
@@ -63,7 +53,7 @@ impl Runtime {
         self.find(pod_uid).ok()?.user(id)
     }
 
-    fn record(&self, pod: &Pod, spec: &ContainerSpec, options: &ContainerOptions) -> Result<ContainerRecord, Error> {
+    fn record(&self, pod: &Pod, spec: &ContainerSpec) -> Result<ContainerRecord, Error> {
         Ok(ContainerRecord {
             id: container_id(pod.uid(), &spec.name, spec.attempt),
             name: spec.name.clone(),
@@ -71,23 +61,14 @@ impl Runtime {
             image: spec.image.reference.clone(),
             image_id: spec.image.id.clone(),
             log_path: spec.log_path.clone(),
-            stop_signal: signals::stop_signal(
-                options.stop_signal.as_deref(),
-                spec.image.config.stop_signal.as_deref(),
-            )?,
+            stop_signal: signals::stop_signal(spec.stop_signal.as_deref(), spec.image.config.stop_signal.as_deref())?,
             resources: spec.resources.clone(),
             labels: spec.labels.clone(),
-            shares_pid: !setup::has_private_pid(&pod.record, options),
+            shares_pid: !setup::has_private_pid(&pod.record, spec),
         })
     }
 
-    async fn create(
-        &self,
-        pod: &Pod,
-        spec: &ContainerSpec,
-        options: &ContainerOptions,
-        record: ContainerRecord,
-    ) -> Result<(), Error> {
+    async fn create(&self, pod: &Pod, spec: &ContainerSpec, record: ContainerRecord) -> Result<(), Error> {
         let (id, layer) = (record.id.clone(), self.layer_dir(&record.id));
         let folder = record::folder(&pod.dir, &id);
         let places = Places {
@@ -98,17 +79,17 @@ impl Runtime {
         };
         let group = pod.group.join(&id);
         let mut placement = self.inner.cgroups.placement(&group, &spec.resources);
-        placement.procs.extend(self.limit_huge_pages(pod, &group, options)?);
+        placement.procs.extend(self.limit_huge_pages(pod, &group, spec)?);
         let views = self.inner.cgroups.views();
-        let apparmor = self.apparmor_profile(&options.apparmor, spec.security.privileged).await?;
+        let apparmor = self.apparmor_profile(&spec.apparmor, spec.security.privileged).await?;
         let hostname = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let node = Node { capabilities: self.inner.capabilities, cgroup_views: &views, hostname, apparmor };
-        let mut setup = setup::container(&pod.record, spec, options, &node, places, placement)?;
-        self.add_oci_config(pod, &id, spec, options, &mut setup)?;
+        let mut setup = setup::container(&pod.record, spec, &node, places, placement)?;
+        self.add_oci_config(pod, &id, spec, &mut setup)?;
         let (cgroups, resources) = (Arc::clone(&self.inner.cgroups), spec.resources.clone());
         // An OCI runtime restricts devices itself.
         let all_devices = setup::has_all_devices(&pod.record, spec) || pod.record.oci.is_some();
-        let allowed = devices::allowed(options);
+        let allowed = devices::allowed(spec);
         let owner = pod.record.first_id;
         let pod_dir = pod.dir.clone();
         let file = blocking(move || {
@@ -147,9 +128,9 @@ impl Runtime {
     }
 
     /// On a node with huge pages, a container gets only those that it has asked for. Returns a further file for its process ID.
-    fn limit_huge_pages(&self, pod: &Pod, group: &Path, options: &ContainerOptions) -> Result<Option<PathBuf>, Error> {
+    fn limit_huge_pages(&self, pod: &Pod, group: &Path, spec: &ContainerSpec) -> Result<Option<PathBuf>, Error> {
         let pools = capacity::huge_pages();
-        let is_asked = !options.huge_pages.is_empty() || !options.pod_huge_pages.is_empty();
+        let is_asked = !spec.huge_pages.is_empty() || !spec.pod_huge_pages.is_empty();
         if !is_asked && pools.values().all(|bytes| *bytes == 0) {
             return Ok(None);
         }
@@ -158,7 +139,7 @@ impl Runtime {
             limits.extend(own);
             self.inner.cgroups.limit_huge_pages(group, &limits)
         };
-        match limit(&pod.group, &options.pod_huge_pages).and_then(|_| limit(group, &options.huge_pages)) {
+        match limit(&pod.group, &spec.pod_huge_pages).and_then(|_| limit(group, &spec.huge_pages)) {
             Err(error) if !is_asked => {
                 tracing::debug!(pod = pod.uid(), %error, "cannot keep a container from using huge pages");
                 Ok(None)
@@ -238,14 +219,14 @@ fn container_id(pod_uid: &str, name: &str, attempt: u32) -> String {
 }
 
 /// An older shim would ignore these settings.
-fn check_shim(pod: &Pod, options: &ContainerOptions) -> Result<(), Error> {
-    let has_devices = !options.hooks.is_empty() || !options.devices.is_empty();
+fn check_shim(pod: &Pod, spec: &ContainerSpec) -> Result<(), Error> {
+    let has_devices = !spec.hooks.is_empty() || !spec.devices.is_empty();
     if has_devices && !pod.record.has_hooks {
         let message = "the pod was started by an older release, without devices: recreate the pod".to_owned();
         return Err(StartError { reason: StartReason::Create, message }.into());
     }
-    let names_profile = matches!(options.apparmor, AppArmor::RuntimeDefault | AppArmor::Localhost(_));
-    let is_new = names_profile || options.pid_namespace_of.is_some() || !options.mount_options.is_empty();
+    let names_profile = matches!(spec.apparmor, AppArmor::RuntimeDefault | AppArmor::Localhost(_));
+    let is_new = names_profile || spec.pid_namespace_of.is_some() || !spec.mount_options.is_empty();
     if pod.record.version >= 3 || !is_new {
         return Ok(());
     }

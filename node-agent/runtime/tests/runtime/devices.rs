@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use node_agent_runtime::runtime::{ContainerOptions, ContainerSpec, cdi::Edits};
+use node_agent_runtime::runtime::{ContainerSpec, cdi::Edits};
 use serde_json::{Value, json};
 
 use crate::harness::{Node, node, pid};
@@ -11,13 +11,12 @@ use crate::harness::{Node, node, pid};
 const RUNTIMES: [Option<&str>; 2] = [None, Some("runc")];
 
 /// Gives the container a CDI device with these edits.
-pub(crate) fn with_device(node: &Node, spec: &mut ContainerSpec, edits: &Value) -> ContainerOptions {
+pub(crate) fn with_device(node: &Node, spec: &mut ContainerSpec, edits: &Value) {
     let specification = json!({ "kind": "example.com/gpu", "devices": [{ "name": "0", "containerEdits": edits }] });
     fs::write(node.dir.path().join("gpu.json"), specification.to_string()).unwrap();
-    let (mut all, mut options) = (Edits::default(), ContainerOptions::default());
+    let mut all = Edits::default();
     all.add_named(&[node.dir.path().to_owned()], &["example.com/gpu=0".to_owned()]).unwrap();
-    all.apply(spec, &mut options);
-    options
+    all.apply(spec);
 }
 
 pub(crate) fn shell(stage: &str, script: &str) -> Value {
@@ -48,8 +47,8 @@ async fn open_devices(program: Option<&str>) {
     ] {
         let mut spec = node.spec(name, words).await;
         spec.security.run_as_user = Some(1000);
-        let options = with_device(&node, &mut spec, &edits);
-        let (_, log) = node.run_with("p", &spec, &options).await;
+        with_device(&node, &mut spec, &edits);
+        let (_, log) = node.run("p", &spec).await;
         assert!(log.contains(expected), "{name}: {log}");
     }
     node.finish().await;
@@ -79,8 +78,8 @@ async fn run_hooks(program: Option<&str>) {
     hooks.extend([shell("createContainer", edit_root), inside]);
     let mut spec = node.spec("c", &["cat", "/cache", "/dev/shm/a"]).await;
     spec.security.read_only_root = true;
-    let options = with_device(&node, &mut spec, &json!({ "hooks": hooks }));
-    let (exit, log) = node.run_with("p", &spec, &options).await;
+    with_device(&node, &mut spec, &json!({ "hooks": hooks }));
+    let (exit, log) = node.run("p", &spec).await;
     assert_eq!((exit.code, log.trim()), (0, "from-the-node\ninside"));
     let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
     let expected = format!(
@@ -106,8 +105,8 @@ async fn a_hook_that_fails_or_hangs_fails_the_start() {
         (hanging, "killed after 1 s"),
     ] {
         let mut spec = node.spec("c", &["serve"]).await;
-        let options = with_device(&node, &mut spec, &json!({ "hooks": [hook] }));
-        let error = node.runtime.start_container_with("p", spec, options).await.unwrap_err();
+        with_device(&node, &mut spec, &json!({ "hooks": [hook] }));
+        let error = node.runtime.start_container("p", spec).await.unwrap_err();
         assert!(error.to_string().contains(expected), "{error}");
     }
     node.start("p", &node.spec("c", &["serve"]).await).await;
@@ -124,11 +123,10 @@ async fn huge_pages_are_limited_for_the_container_and_its_pod() {
 async fn limit_huge_pages(program: Option<&str>) {
     let node = node().await;
     node.pod_run_by("p", program).await;
-    let mut options = ContainerOptions::default();
-    options.huge_pages.insert(2 << 20, 4 << 20);
-    options.pod_huge_pages.insert(2 << 20, 6 << 20);
-    let spec = node.spec("c", &["serve"]).await;
-    let container = node.runtime.start_container_with("p", spec, options).await.unwrap();
+    let mut spec = node.spec("c", &["serve"]).await;
+    spec.huge_pages.insert(2 << 20, 4 << 20);
+    spec.pod_huge_pages.insert(2 << 20, 6 << 20);
+    let container = node.runtime.start_container("p", spec).await.unwrap();
     let groups = fs::read_to_string(format!("/proc/{}/cgroup", pid(&container))).unwrap();
     let (mounts, group, file) = match groups.lines().find_map(|line| line.split_once(":hugetlb:")) {
         Some((_, group)) => (["hugetlb", "hugetlb"], group, "hugetlb.2MB.limit_in_bytes"),

@@ -9,7 +9,7 @@ use std::{
 
 use node_agent_runtime::{
     image::{self, Images, PullPolicy},
-    runtime::{self, ContainerOptions, ContainerSpec, ContainerStatus, Exit, QosClass, Runtime, SandboxSpec, Security},
+    runtime::{self, ContainerSpec, ContainerStatus, Exit, QosClass, Runtime, SandboxSpec, Security},
 };
 
 pub(crate) const DEMO: &str = "kontiki.io/demo:1";
@@ -51,10 +51,9 @@ fn config(dir: &tempfile::TempDir, group: &str) -> runtime::Config {
 
 fn image_config(dir: &tempfile::TempDir) -> image::Config {
     image::Config {
-        dir: dir.path().join("images"),
         archives: Some(dir.path().join("archives")),
-        insecure_registries: Vec::new(),
         parallel_pulls: 2,
+        ..image::Config::new(dir.path().join("images"))
     }
 }
 
@@ -76,7 +75,7 @@ impl Node {
         };
         let mut options = runtime::SandboxOptions::default();
         options.oci_runtime.extend(program.map(str::to_owned));
-        self.runtime.run_pod_sandbox_with(spec, options).await.unwrap();
+        self.runtime.run_pod_sandbox(spec, options).await.unwrap();
     }
 
     /// A container of the demo image that runs `words`, as root unless the test says otherwise.
@@ -109,11 +108,7 @@ impl Node {
 
     /// Runs a container to its end; returns how it ended and what it wrote.
     pub(crate) async fn run(&self, uid: &str, spec: &ContainerSpec) -> (Exit, String) {
-        self.run_with(uid, spec, &ContainerOptions::default()).await
-    }
-
-    pub(crate) async fn run_with(&self, uid: &str, spec: &ContainerSpec, options: &ContainerOptions) -> (Exit, String) {
-        self.runtime.start_container_with(uid, spec.clone(), options.clone()).await.unwrap();
+        self.runtime.start_container(uid, spec.clone()).await.unwrap();
         let exit = self.exit(uid, &spec.name).await;
         (exit, text(&fs::read_to_string(&spec.log_path).unwrap()))
     }

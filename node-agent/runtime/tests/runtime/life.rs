@@ -2,7 +2,7 @@
 
 use std::{fs, time::Duration};
 
-use node_agent_runtime::runtime::{ContainerSpec, ContainerState, Error, Event, Security, StartReason};
+use node_agent_runtime::runtime::{ContainerSpec, ContainerState, Error, Event, SandboxOptions, Security, StartReason};
 
 use crate::harness::{TIMEOUT, node, text};
 
@@ -125,6 +125,6 @@ async fn the_same_start_twice_is_one_container() {
     assert!(matches!(first.state, ContainerState::Running { .. }));
     assert_eq!((first.id, first.state), (second.id, second.state));
     let spec = node_agent_runtime::runtime::SandboxSpec { uid: "twice".to_owned(), ..Default::default() };
-    assert!(matches!(node.runtime.run_pod_sandbox(spec).await, Err(Error::PodExists(_))));
+    assert!(matches!(node.runtime.run_pod_sandbox(spec, SandboxOptions::default()).await, Err(Error::PodExists(_))));
     node.finish().await;
 }

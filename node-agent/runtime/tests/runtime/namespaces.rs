@@ -7,7 +7,7 @@ use std::{
 };
 
 use nix::sys::signal::{Signal, kill};
-use node_agent_runtime::runtime::{ContainerOptions, ExecSpec, Mount, SandboxOptions, SandboxSpec, SandboxState};
+use node_agent_runtime::runtime::{ContainerSpec, ExecSpec, Mount, SandboxOptions, SandboxSpec, SandboxState};
 
 use crate::harness::{Node, TIMEOUT, node, pid, status_field};
 
@@ -35,7 +35,7 @@ async fn mapped_pod(node: &Node, spec: SandboxSpec, share_pid: bool) -> (u32, Mo
     let first_id = node.runtime.create_user_namespace(&spec.uid, &netns.0).await.unwrap();
     let mut options = SandboxOptions::default();
     (options.user_namespace, options.share_pid) = (true, share_pid);
-    node.runtime.run_pod_sandbox_with(SandboxSpec { netns: Some(netns.0.clone()), ..spec }, options).await.unwrap();
+    node.runtime.run_pod_sandbox(SandboxSpec { netns: Some(netns.0.clone()), ..spec }, options).await.unwrap();
     (first_id, netns)
 }
 
@@ -60,7 +60,7 @@ fn visible(pid: u32) -> Vec<u32> {
 async fn a_shared_pid_namespace_has_a_confined_pid_1_that_reaps() {
     let node = node().await;
     let options = SandboxOptions { share_pid: true, ..SandboxOptions::default() };
-    node.runtime.run_pod_sandbox_with(sandbox("p", &[]), options).await.unwrap();
+    node.runtime.run_pod_sandbox(sandbox("p", &[]), options).await.unwrap();
     let stays = pid(&node.start("p", &node.spec("stays", &["sleep", "600"]).await).await);
     let goes = node.start("p", &node.spec("goes", &["sleep", "600"]).await).await;
     assert_eq!(visible(stays), [1, 2, 3]);
@@ -105,14 +105,14 @@ async fn a_container_joins_the_pid_namespace_of_its_target() {
     let spec = node.spec("target", &["sleep", "600"]).await;
     let target = node.start("p", &spec).await;
     node.wrote(&spec, "waiting").await;
-    let options = ContainerOptions { pid_namespace_of: Some(target.id.clone()), ..ContainerOptions::default() };
+    let in_target = |spec| ContainerSpec { pid_namespace_of: Some(target.id.clone()), ..spec };
     let debug = node.spec("debug", &["sleep", "600"]).await;
-    let debug = node.runtime.start_container_with("p", debug, options.clone()).await.unwrap();
+    let debug = node.runtime.start_container("p", in_target(debug)).await.unwrap();
     assert_eq!(namespace(pid(&debug), "pid"), namespace(pid(&target), "pid"));
     assert_ne!(namespace(pid(&debug), "mnt"), namespace(pid(&target), "mnt"));
     node.runtime.stop_container("p", &target.id, TIMEOUT).await.unwrap();
     assert_eq!(node.exit("p", "debug").await.code, 137);
-    let late = node.runtime.start_container_with("p", node.spec("late", &["id"]).await, options).await;
+    let late = node.runtime.start_container("p", in_target(node.spec("late", &["id"]).await)).await;
     assert_eq!(late.unwrap_err().to_string(), "the target container is not running");
     node.finish().await;
 }
@@ -221,7 +221,7 @@ async fn a_sysctl_that_is_not_the_pods_own_is_never_written() {
         // The node's own value, so that nothing changes even if the write goes through.
         let value = fs::read_to_string(Path::new("/proc/sys").join(name)).unwrap();
         let spec = SandboxSpec { host_ipc, ..sandbox("p", &[(name, &value)]) };
-        let error = node.runtime.run_pod_sandbox(spec).await.unwrap_err().to_string();
+        let error = node.runtime.run_pod_sandbox(spec, SandboxOptions::default()).await.unwrap_err().to_string();
         assert!(error.contains(word), "{name}: {error}");
     }
     node.finish().await;

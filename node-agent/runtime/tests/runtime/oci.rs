@@ -9,8 +9,7 @@ use std::{
 
 use nix::{mount::MsFlags, sched::CloneFlags};
 use node_agent_runtime::runtime::{
-    ContainerOptions, Error, ExecSpec, Mount, Resources, SandboxOptions, SandboxSpec, SeccompProfile, Security,
-    cdi::Edits,
+    Error, ExecSpec, Mount, Resources, SandboxOptions, SandboxSpec, SeccompProfile, Security, cdi::Edits,
 };
 
 use crate::{
@@ -28,7 +27,7 @@ fn sandbox() -> SandboxSpec {
 
 async fn pod(node: &Node, spec: SandboxSpec, command: &[&str]) -> Result<(), Error> {
     let options = SandboxOptions { oci_runtime: words(command), ..SandboxOptions::default() };
-    node.runtime.run_pod_sandbox_with(spec, options).await
+    node.runtime.run_pod_sandbox(spec, options).await
 }
 
 fn network_namespace(dir: &Path) -> Mounted {
@@ -120,13 +119,10 @@ async fn runs_on_the_nodes_kernel(mut node: Node) {
     assert_eq!((exit.code, exit.oom_killed), (137, true));
     let profile = br#"{"defaultAction": "SCMP_ACT_ALLOW",
         "syscalls": [{"name": "listen", "action": "SCMP_ACT_ERRNO", "errnoRet": 122}]}"#;
-    let options = ContainerOptions {
-        seccomp_profile: Some(SeccompProfile::parse(profile).unwrap()),
-        ..ContainerOptions::default()
-    };
     let mut spec = node.spec("filtered", &["serve"]).await;
     spec.env = vec![("PORT".to_owned(), "0".to_owned())];
-    let (_, text) = node.run_with("pod", &spec, &options).await;
+    spec.seccomp_profile = Some(SeccompProfile::parse(profile).unwrap());
+    let (_, text) = node.run("pod", &spec).await;
     assert!(text.contains("os error 122"), "{text}");
     node.finish().await;
 }
@@ -181,11 +177,11 @@ async fn gvisor_runs_a_pod_and_refuses_what_it_would_ignore() {
         let error = node.runtime.start_container("pod", spec).await.unwrap_err().to_string();
         assert!(error.contains(word), "{error}");
     }
-    let (mut spec, mut options) = (node.spec("device", &["exit", "0"]).await, ContainerOptions::default());
+    let mut spec = node.spec("device", &["exit", "0"]).await;
     let mut edits = Edits::default();
     edits.add_device("/dev/null", "/dev/gpu", "rw").unwrap();
-    edits.apply(&mut spec, &mut options);
-    let error = node.runtime.start_container_with("pod", spec, options).await.unwrap_err().to_string();
+    edits.apply(&mut spec);
+    let error = node.runtime.start_container("pod", spec).await.unwrap_err().to_string();
     assert!(error.contains("device files"), "{error}");
     node.finish().await;
 }

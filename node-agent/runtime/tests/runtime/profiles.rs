@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use node_agent_runtime::runtime::{AppArmor, ContainerOptions, SeccompProfile};
+use node_agent_runtime::runtime::{AppArmor, ContainerSpec, SeccompProfile};
 
 use crate::harness::{TIMEOUT, node};
 
@@ -14,14 +14,11 @@ async fn a_seccomp_profile_binds_the_program_and_not_the_runtime() {
         {"names": ["setgroups", "setresuid", "capset"], "action": "SCMP_ACT_KILL_PROCESS"},
         {"names": ["exit_group"], "action": "SCMP_ACT_KILL_PROCESS", "args": [{"index": 0, "value": 5, "op": "SCMP_CMP_GT"}]},
         {"names": ["getcwd"], "action": "SCMP_ACT_ERRNO", "errnoRet": 28}]}"#;
-    let options = ContainerOptions {
-        seccomp_profile: Some(SeccompProfile::parse(profile).unwrap()),
-        ..ContainerOptions::default()
-    };
-    let (exit, text) = node.run_with("p", &node.spec("errno", &["env"]).await, &options).await;
+    let filtered = |spec| ContainerSpec { seccomp_profile: Some(SeccompProfile::parse(profile).unwrap()), ..spec };
+    let (exit, text) = node.run("p", &filtered(node.spec("errno", &["env"]).await)).await;
     assert!(exit.code == 1 && text.contains("No space left"), "{text}");
     for (code, expected) in [("5", 5), ("6", 128 + 31)] {
-        assert_eq!(node.run_with("p", &node.spec(code, &["exit", code]).await, &options).await.0.code, expected);
+        assert_eq!(node.run("p", &filtered(node.spec(code, &["exit", code]).await)).await.0.code, expected);
     }
     node.finish().await;
 }
@@ -63,8 +60,8 @@ async fn a_program_of_32_bits_is_filtered_and_not_killed() {
             let mut spec = node.spec(name, &[]).await;
             spec.command = vec!["/program".to_owned()];
             spec.mounts = vec![node_agent_runtime::runtime::Mount::new(&path, "/program", true)];
-            let options = ContainerOptions { refuse_socketcall: name == "refused", ..ContainerOptions::default() };
-            assert_eq!(node.run_with(pod, &spec, &options).await.0.code, errno, "{name} under {pod}");
+            spec.refuse_socketcall = name == "refused";
+            assert_eq!(node.run(pod, &spec).await.0.code, errno, "{name} under {pod}");
         }
     }
     node.finish().await;
@@ -75,18 +72,18 @@ async fn a_program_of_32_bits_is_filtered_and_not_killed() {
 async fn an_apparmor_profile_is_applied_or_the_container_does_not_start() {
     let node = node().await;
     node.pod("p").await;
-    let with = |apparmor| ContainerOptions { apparmor, ..ContainerOptions::default() };
-    let absent = with(AppArmor::Localhost("no-such-profile".to_owned()));
-    let error = node.runtime.start_container_with("p", node.spec("absent", &["id"]).await, absent).await.unwrap_err();
+    let with = |apparmor, spec| ContainerSpec { apparmor, ..spec };
+    let absent = with(AppArmor::Localhost("no-such-profile".to_owned()), node.spec("absent", &["id"]).await);
+    let error = node.runtime.start_container("p", absent).await.unwrap_err();
     assert!(error.reason() == "CreateContainerError" && error.to_string().contains("not loaded"), "{error}");
 
     let spec = node.spec("default", &["sleep", "600"]).await;
-    let started = node.runtime.start_container_with("p", spec, with(AppArmor::RuntimeDefault)).await;
+    let started = node.runtime.start_container("p", with(AppArmor::RuntimeDefault, spec)).await;
     let loaded = fs::read_to_string("/sys/kernel/security/apparmor/profiles");
     let Some(loaded) = loaded.ok().filter(|_| Path::new("/sbin/apparmor_parser").exists()) else {
         assert!(started.unwrap_err().to_string().contains("default AppArmor profile"));
-        let optional = with(AppArmor::DefaultIfAvailable);
-        assert_eq!(node.run_with("p", &node.spec("optional", &["exit", "0"]).await, &optional).await.0.code, 0);
+        let optional = with(AppArmor::DefaultIfAvailable, node.spec("optional", &["exit", "0"]).await);
+        assert_eq!(node.run("p", &optional).await.0.code, 0);
         return node.finish().await;
     };
     let args = ["/demo", "cat", "/proc/self/attr/current", "/proc/1/attr/current"].map(str::to_owned).into();
@@ -95,7 +92,7 @@ async fn an_apparmor_profile_is_applied_or_the_container_does_not_start() {
     if loaded.contains("kontiki-test (enforce)") {
         let mut spec = node.spec("local", &["write", "/tmp/denied", "x"]).await;
         spec.security.allow_privilege_escalation = false;
-        let (exit, text) = node.run_with("p", &spec, &with(AppArmor::Localhost("kontiki-test".to_owned()))).await;
+        let (exit, text) = node.run("p", &with(AppArmor::Localhost("kontiki-test".to_owned()), spec)).await;
         assert!(exit.code == 1 && text.contains("Permission denied"), "{text}");
         // A container that covers its `/proc` does not get the profile's name in place of the kernel.
         let cover = node.dir.path().join("cover");
@@ -104,8 +101,8 @@ async fn an_apparmor_profile_is_applied_or_the_container_does_not_start() {
         let mut spec = node.spec("covered", &["sleep", "600"]).await;
         spec.security.privileged = true;
         spec.mounts = vec![node_agent_runtime::runtime::Mount::new(&cover, "/proc", false)];
-        let options = with(AppArmor::Localhost("kontiki-test".to_owned()));
-        let id = node.runtime.start_container_with("p", spec, options).await.unwrap().id;
+        spec.apparmor = AppArmor::Localhost("kontiki-test".to_owned());
+        let id = node.runtime.start_container("p", spec).await.unwrap().id;
         let args = ["/demo", "write", "/tmp/denied", "x"].map(str::to_owned).into();
         let output = node.runtime.exec_sync("p", &id, args, TIMEOUT).await.unwrap().output;
         assert!(output.contains("Permission denied"), "{output}");
@@ -117,9 +114,9 @@ async fn an_apparmor_profile_is_applied_or_the_container_does_not_start() {
 async fn the_pods_stop_signal_replaces_the_images() {
     let node = node().await;
     node.pod("p").await;
-    let options = ContainerOptions { stop_signal: Some("SIGKILL".to_owned()), ..ContainerOptions::default() };
-    let spec = node.spec("main", &["sleep", "600"]).await;
-    let id = node.runtime.start_container_with("p", spec.clone(), options).await.unwrap().id;
+    let mut spec = node.spec("main", &["sleep", "600"]).await;
+    spec.stop_signal = Some("SIGKILL".to_owned());
+    let id = node.runtime.start_container("p", spec.clone()).await.unwrap().id;
     node.wrote(&spec, "waiting").await;
     // The program answers SIGTERM with exit code 0.
     assert_eq!(node.runtime.stop_container("p", &id, TIMEOUT).await.unwrap().signal, Some(9));
@@ -130,8 +127,8 @@ async fn the_pods_stop_signal_replaces_the_images() {
 async fn an_unfinished_last_line_is_logged_as_partial() {
     let node = node().await;
     node.pod("p").await;
-    let options = ContainerOptions { partial_last_line: true, ..ContainerOptions::default() };
-    let spec = node.spec("main", &["write", "/dev/stdout", "one\nno end"]).await;
-    assert_eq!(node.run_with("p", &spec, &options).await.1, "one\nno end");
+    let mut spec = node.spec("main", &["write", "/dev/stdout", "one\nno end"]).await;
+    spec.partial_last_line = true;
+    assert_eq!(node.run("p", &spec).await.1, "one\nno end");
     node.finish().await;
 }

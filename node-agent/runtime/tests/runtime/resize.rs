@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs, path::Path};
 
-use node_agent_runtime::runtime::{QosClass, Resources, SandboxSpec};
+use node_agent_runtime::runtime::{QosClass, Resources, SandboxOptions, SandboxSpec};
 
 use crate::harness::{Node, node};
 
@@ -32,7 +32,7 @@ fn resources(mebibytes: Option<u64>, cpu: Option<u64>) -> Resources {
 
 async fn pod(node: &Node, uid: &str, qos: QosClass, resources: Resources) {
     let spec = SandboxSpec { uid: uid.to_owned(), qos, resources, ..SandboxSpec::default() };
-    node.runtime.run_pod_sandbox(spec).await.unwrap();
+    node.runtime.run_pod_sandbox(spec, SandboxOptions::default()).await.unwrap();
 }
 
 async fn resize(node: &Node, wanted: &Resources) -> Result<(), String> {

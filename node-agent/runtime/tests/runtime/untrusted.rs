@@ -67,7 +67,7 @@ async fn a_working_directory_outside_the_container_is_refused() {
     let node = node().await;
     let options = SandboxOptions { share_pid: true, ..SandboxOptions::default() };
     let sandbox = SandboxSpec { uid: "p".to_owned(), hostname: "p".to_owned(), ..SandboxSpec::default() };
-    node.runtime.run_pod_sandbox_with(sandbox, options).await.unwrap();
+    node.runtime.run_pod_sandbox(sandbox, options).await.unwrap();
     let mut spec = node.spec("main", &["sleep", "600"]).await;
     spec.working_dir = Some("/work".to_owned());
     let container = node.start("p", &spec).await;

@@ -5,7 +5,7 @@ use std::{
     os::unix::fs::{MetadataExt, PermissionsExt},
 };
 
-use node_agent_runtime::runtime::{ContainerOptions, ContainerSpec, Mount, Security};
+use node_agent_runtime::runtime::{ContainerSpec, Mount, Security};
 
 use crate::harness::{Node, node, pid, status_field};
 
@@ -87,9 +87,9 @@ async fn the_primary_group_and_mount_options_are_applied() {
     let mut spec = as_user(&node, "main", &["cat", "/proc/self/status", "/proc/self/mounts"]).await;
     spec.security.supplemental_groups = vec![2000];
     spec.mounts = vec![Mount::new(node.dir.path().join("images"), "/data", true)];
-    let mut options = ContainerOptions { keep_primary_group: true, ..ContainerOptions::default() };
-    options.mount_options.insert("/data".into(), ["noexec", "nodev", "nosuid"].map(str::to_owned).into());
-    let (_, text) = node.run_with("p", &spec, &options).await;
+    spec.keep_primary_group = true;
+    spec.mount_options.insert("/data".into(), ["noexec", "nodev", "nosuid"].map(str::to_owned).into());
+    let (_, text) = node.run("p", &spec).await;
     assert_eq!(status_field(&text, "Groups"), "2000 3000");
     assert!(text.lines().any(|line| line.contains(" /data ") && line.contains("nosuid,nodev,noexec")), "{text}");
     node.finish().await;

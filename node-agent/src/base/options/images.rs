@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use node_agent_runtime::image::peers::Peers;
-use node_agent_runtime::image::{self, CredentialProviders, Images, Settings};
+use node_agent_runtime::image::{self, CredentialProviders, Images};
 
 use crate::base::config::Config;
 
@@ -57,18 +57,20 @@ pub struct ImageOptions {
 impl ImageOptions {
     /// Opens the agent's image store.
     pub(crate) async fn open(&self, config: &Config, peers: Option<Arc<dyn Peers>>) -> Result<Images, image::Error> {
-        let mut settings = Settings {
+        let failed = |message| image::Error::Store { what: "credential providers".to_owned(), message };
+        let images = image::Config {
+            dir: config.dir.join("images"),
+            archives: Some(config.images_dir.clone()),
+            parallel_pulls: PARALLEL_PULLS,
             registries_file: self.private_registry.clone().or_else(|| self.default_private_registry.clone()),
             registries_file_required: self.private_registry.is_some(),
             default_endpoint: !self.disable_default_registry_endpoint,
             progress_deadline: self.image_pull_progress_deadline,
             verify_credentials: self.image_pull_credentials_verification_policy != NEVER_VERIFY,
             peers,
-            ..Settings::default()
+            credential_providers: self.credential_providers().map_err(failed)?.map(Arc::new),
         };
-        let failed = |message| image::Error::Store { what: "credential providers".to_owned(), message };
-        settings.credential_providers = self.credential_providers().map_err(failed)?.map(Arc::new);
-        Images::open_with(images_config(config), settings).await
+        Images::open(images).await
     }
 
     fn credential_providers(&self) -> Result<Option<CredentialProviders>, String> {
@@ -77,15 +79,6 @@ impl ImageOptions {
             (None, None) => Ok(None),
             _ => Err("give both --image-credential-provider-config and --image-credential-provider-bin-dir".to_owned()),
         }
-    }
-}
-
-fn images_config(config: &Config) -> image::Config {
-    image::Config {
-        dir: config.dir.join("images"),
-        archives: Some(config.images_dir.clone()),
-        insecure_registries: config.insecure_registries.clone(),
-        parallel_pulls: PARALLEL_PULLS,
     }
 }
 

@@ -161,7 +161,8 @@ impl Worker {
     }
 
     pub(super) async fn runtime_handler(&self, pod: &Pod) -> Result<Handler, Rejection> {
-        admission::handler(pod, &self.context.options.security.oci_runtime, |name| self.runtime_class(name)).await
+        admission::handler(pod, &self.context.config.options.security.oci_runtime, |name| self.runtime_class(name))
+            .await
     }
 
     async fn runtime_class(&self, name: String) -> Result<RuntimeClass, kube::Error> {

@@ -6,8 +6,7 @@ use std::path::PathBuf;
 use apimachinery::collect::CollectMap as _;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use node_agent_runtime::runtime::{
-    ContainerOptions, ContainerSpec, ContainerStatus, Error, Resources, SandboxOptions, SandboxSpec, Seccomp,
-    SeccompProfile, signals,
+    ContainerSpec, ContainerStatus, Error, Resources, SandboxOptions, SandboxSpec, Seccomp, SeccompProfile, signals,
 };
 use tokio::time::Instant;
 
@@ -20,9 +19,8 @@ use crate::devices::Additions;
 use crate::pod::{ConfigError, containers, init_containers, is_host_network, name, namespace, resources, security};
 use crate::volumes::mount_target;
 
-/// A container's confinement beyond its [`ContainerSpec`].
+/// What is added to a [`ContainerSpec`] when its container starts.
 pub(super) struct ContainerIsolation {
-    options: ContainerOptions,
     /// The pod names no seccomp profile, and the node applies none by default.
     unconfined: bool,
     devices: Additions,
@@ -88,7 +86,7 @@ impl Worker {
             Handler::Oci(command) => options.oci_runtime = command,
         }
         let began = Instant::now();
-        let result = match context.runtime.run_pod_sandbox_with(sandbox, options).await {
+        let result = match context.runtime.run_pod_sandbox(sandbox, options).await {
             Ok(()) | Err(Error::PodExists(_)) => Ok(()),
             Err(error) => Err(chain(&error)),
         };
@@ -101,7 +99,7 @@ impl Worker {
         &mut self,
         pod: &Pod,
         container: &Container,
-        binary_env: std::collections::BTreeMap<String, Vec<u8>>,
+        spec: &mut ContainerSpec,
     ) -> Result<ContainerIsolation, ConfigError> {
         if let Some(rejection) = security::container_rejection(pod, container) {
             return Err(ConfigError(rejection.message));
@@ -110,25 +108,23 @@ impl Worker {
             let message = "the pod was started by an older release, without a user namespace: recreate the pod";
             return Err(ConfigError(message.to_owned()));
         }
-        let options = ContainerOptions {
-            stop_signal: container.lifecycle.as_ref().and_then(|lifecycle| lifecycle.stop_signal.clone()),
-            pid_namespace_of: self.target(pod, container)?,
-            seccomp_profile: self.localhost_seccomp(pod, container).await?,
-            refuse_socketcall: self.context.options.security.seccomp_refuse_socketcall,
-            apparmor: security::apparmor_profile(pod, container)?,
-            binary_env,
-            keep_primary_group: true,
-            partial_last_line: true,
-            mount_options: mount_options(container),
-            block_devices: self.volumes.devices.clone(),
-            huge_pages: resources::huge_pages_of_container(pod, container),
-            pod_huge_pages: resources::huge_pages_of_pod(pod),
-            ..ContainerOptions::default()
-        };
+
+        spec.stop_signal = container.lifecycle.as_ref().and_then(|lifecycle| lifecycle.stop_signal.clone());
+        spec.pid_namespace_of = self.target(pod, container)?;
+        spec.seccomp_profile = self.localhost_seccomp(pod, container).await?;
+        spec.refuse_socketcall = self.context.config.options.security.seccomp_refuse_socketcall;
+        spec.apparmor = security::apparmor_profile(pod, container)?;
+        spec.keep_primary_group = true;
+        spec.partial_last_line = true;
+        spec.mount_options = mount_options(container);
+        spec.block_devices = self.volumes.devices.clone();
+        spec.huge_pages = resources::huge_pages_of_container(pod, container);
+        spec.pod_huge_pages = resources::huge_pages_of_pod(pod);
+
         let devices = self.container_devices(pod, container).await?;
-        let unconfined =
-            !self.context.options.security.seccomp_default && security::seccomp_profile(pod, container).is_none();
-        Ok(ContainerIsolation { options, unconfined, devices })
+        let unconfined = !self.context.config.options.security.seccomp_default
+            && security::seccomp_profile(pod, container).is_none();
+        Ok(ContainerIsolation { unconfined, devices })
     }
 
     /// The id of the running container that an ephemeral one names as its target.
@@ -152,7 +148,7 @@ impl Worker {
     ) -> Result<Option<SeccompProfile>, ConfigError> {
         let privileged = container.security_context.as_ref().and_then(|own| own.privileged) == Some(true);
         let Some(profile) = security::seccomp_profile(pod, container).filter(|_| !privileged) else { return Ok(None) };
-        let root = self.context.options.security.seccomp_profile_root.clone();
+        let root = self.context.config.options.security.seccomp_profile_root.clone();
         let root = root.unwrap_or_else(|| self.context.config.dir.join("seccomp"));
         let Some(file) = security::seccomp_file(profile, &root)? else { return Ok(None) };
         let loaded = tokio::task::spawn_blocking(move || SeccompProfile::load(&file)).await;
@@ -164,18 +160,18 @@ impl Worker {
         mut spec: ContainerSpec,
         isolation: ContainerIsolation,
     ) -> Result<ContainerStatus, Error> {
-        let ContainerIsolation { mut options, unconfined, devices } = isolation;
-        devices.apply(&mut spec, &mut options);
+        let ContainerIsolation { unconfined, devices } = isolation;
+        devices.apply(&mut spec);
         let image = &spec.image.config;
         security::check_non_root(&spec.security, &image.user).map_err(|error| Error::Invalid(error.0))?;
-        let signal = signals::stop_signal(options.stop_signal.as_deref(), image.stop_signal.as_deref())?;
-        let signal = options.stop_signal.clone().or_else(|| signals::name(signal));
+        let signal = signals::stop_signal(spec.stop_signal.as_deref(), image.stop_signal.as_deref())?;
+        let signal = spec.stop_signal.clone().or_else(|| signals::name(signal));
         spec.labels.extend(signal.map(|name| (security::STOP_SIGNAL_LABEL.to_owned(), name)));
         if unconfined {
             spec.security.seccomp = Seccomp::Unconfined;
         }
         let began = Instant::now();
-        let result = self.context.runtime.start_container_with(&self.uid, spec, options).await;
+        let result = self.context.runtime.start_container(&self.uid, spec).await;
         runtime_operation("start_container", began, result.is_err());
         result
     }

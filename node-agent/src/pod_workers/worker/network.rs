@@ -149,7 +149,7 @@ impl Worker {
     }
 
     fn resolv_conf(&self, pod: &Pod, cluster: &ClusterDns) -> std::io::Result<String> {
-        let node = match &self.context.options.network.resolv_conf {
+        let node = match &self.context.config.options.network.resolv_conf {
             Some(file) => NodeFiles { own: read_configuration(file)?, ..NodeFiles::default() },
             None => NodeFiles { own: read_if_there("/etc/resolv.conf"), behind_stub: read_if_there(BEHIND_STUB) },
         };

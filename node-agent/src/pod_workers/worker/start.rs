@@ -1,6 +1,5 @@
 //! Starts a container: image, environment, mounts and Events.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,7 +70,7 @@ impl Worker {
             // A later round comes back to the pull, unless the pod is to stop.
             None => return,
         };
-        let (mut spec, binary_env) = match self.container_spec(pod, &container, attempt, image).await {
+        let mut spec = match self.container_spec(pod, &container, attempt, image).await {
             Ok(made) => made,
             Err(error) => {
                 self.suspect_node();
@@ -88,7 +87,7 @@ impl Worker {
         if is_ingress_proxy(&container) {
             spec.env.push((PROXY_TABLE_SECRET.to_owned(), self.context.checkpoint.secret_of(&self.uid)));
         }
-        let isolation = match self.container_isolation(pod, &container, binary_env).await {
+        let isolation = match self.container_isolation(pod, &container, &mut spec).await {
             Ok(isolation) => isolation,
             Err(error) => {
                 self.events.warn_of(name, "Failed", format!("Error: {error}"));
@@ -197,7 +196,7 @@ impl Worker {
         container: &Container,
         attempt: u32,
         image: Arc<Image>,
-    ) -> Result<(ContainerSpec, BTreeMap<String, Vec<u8>>), ConfigError> {
+    ) -> Result<ContainerSpec, ConfigError> {
         let mut addresses = self.context.network.addresses(&self.uid).unwrap_or_default();
         if is_host_network(pod) {
             addresses = self.context.network.node_addresses();
@@ -211,10 +210,11 @@ impl Worker {
         let mut mounts = self.volume_mounts(pod, container, &variables).await?;
         let logs = self.log_dir(pod).join(&container.name);
         mounts.extend(self.own_mounts(container, attempt, &mounts)?);
-        let spec = ContainerSpec {
+        Ok(ContainerSpec {
             command: environment::words(container.command.as_ref(), &variables, &mut budget)?,
             args: environment::words(container.args.as_ref(), &variables, &mut budget)?,
             env: variables,
+            binary_env: environment.binary,
             working_dir: container.working_dir.clone().filter(|directory| !directory.is_empty()),
             mounts,
             stdin: container.stdin.unwrap_or(false),
@@ -223,8 +223,7 @@ impl Worker {
             security: security::of_container(pod, container)?,
             labels: plan::definition(pod, container),
             ..ContainerSpec::new(&container.name, attempt, image, logs.join(format!("{attempt}.log")))
-        };
-        Ok((spec, environment.binary))
+        })
     }
 
     /// The files the agent gives every container, unless the pod mounts its own in their place.

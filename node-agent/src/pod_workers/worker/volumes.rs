@@ -119,7 +119,7 @@ impl Worker {
         }
         for (volume, result) in due.into_iter().zip(results) {
             let name = &volume.name;
-            let is_shared = self.context.options.shared_machine;
+            let is_shared = self.context.config.options.shared_machine;
             let result = result.map(|path| if is_shared { self.context.cni.host_path(path) } else { path });
             // A volume that cannot be refreshed keeps its content, and containers can still be restarted with it.
             let directory = result.map(Some).unwrap_or_else(|error| {

@@ -79,10 +79,12 @@ impl Node {
             run_dir: dir.clone(),
             state_dir: dir,
             node_ip: address.parse().unwrap(),
+            routing,
+            mtu: None,
         };
         let runtime = Arc::new(tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap());
         let opener = runtime.clone();
-        let network = inside(&host.0, move || opener.block_on(PodNetwork::open_with(settings, routing, None)).unwrap());
+        let network = inside(&host.0, move || opener.block_on(PodNetwork::open(settings)).unwrap());
         let others = NODES.iter().filter(|node| node.0 != name);
         let topology = Topology {
             own: vec![cidr.parse().unwrap()],
@@ -243,8 +245,8 @@ fn forced_modes_work_or_say_why_not() {
     assert_eq!(found["mtu"], 1500);
     assert!(problem(&found["peers"][0]).contains("--pod-routing=auto"), "{found}");
     assert_eq!(c.host.sh("ip link show type vxlan"), "");
-    let settings = a.network.settings.clone();
-    let error = a.run(move |_| PodNetwork::open_with(settings, PodRouting::Auto, Some(1451))).unwrap_err();
+    let settings = Settings { routing: PodRouting::Auto, mtu: Some(1451), ..a.network.settings.clone() };
+    let error = a.run(move |_| PodNetwork::open(settings)).unwrap_err();
     assert!(error.to_string().contains("at most 1450"), "{error}");
 }
 

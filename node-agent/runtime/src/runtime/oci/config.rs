@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::{
     cgroup::AllowedDevice,
     runtime::{
-        ContainerOptions, ContainerSpec, SandboxSpec, capabilities, cdi,
+        ContainerSpec, SandboxSpec, capabilities, cdi,
         devices::allowed,
         protocol::{BindSetup, ContainerSetup, DeviceSetup, FilesystemSetup, HookSetup, PAUSE},
         record::SandboxRecord,
@@ -68,12 +68,7 @@ pub(super) fn sandbox(pod: &SandboxSpec, id: &str, group: &Path) -> Value {
     })
 }
 
-pub(super) fn container(
-    place: &Place<'_>,
-    spec: &ContainerSpec,
-    options: &ContainerOptions,
-    setup: &ContainerSetup,
-) -> Value {
+pub(super) fn container(place: &Place<'_>, spec: &ContainerSpec, setup: &ContainerSetup) -> Value {
     // Every field is named, so that a new one cannot be left out unnoticed. The shim sees to those that are not used here.
     #[rustfmt::skip]
     let ContainerSetup {
@@ -86,7 +81,7 @@ pub(super) fn container(
     let names = capabilities::names(*held);
     // A terminal's is made by the runtime.
     let devices: Vec<&DeviceSetup> = devices.iter().filter(|device| device.path != "console").collect();
-    let rules = device_rules(has_all_devices(place.pod, spec), &devices, &allowed(options));
+    let rules = device_rules(has_all_devices(place.pod, spec), &devices, &allowed(spec));
     // These devices have been added already, and NVIDIA's runtime would add them and their hooks again.
     let annotations: BTreeMap<_, _> = annotations.iter().filter(|(key, _)| !key.starts_with(cdi::ANNOTATION)).collect();
     let mut config = json!({
@@ -120,8 +115,8 @@ pub(super) fn container(
         return config;
     }
     if !filter.is_empty() {
-        let own = options.seccomp_profile.as_ref().map(|profile| profile.to_oci(*held));
-        config["linux"]["seccomp"] = own.unwrap_or_else(|| seccomp::default_profile(*held, options.refuse_socketcall));
+        let own = spec.seccomp_profile.as_ref().map(|profile| profile.to_oci(*held));
+        config["linux"]["seccomp"] = own.unwrap_or_else(|| seccomp::default_profile(*held, spec.refuse_socketcall));
     }
     if let Some(profile) = apparmor {
         config["process"]["apparmorProfile"] = json!(profile);

@@ -4,9 +4,8 @@ use std::{collections::HashSet, fs};
 
 use kontiki_api::image_sharing::Question;
 use node_agent_runtime::image::{
-    Inventory,
+    Config, Inventory,
     PullPolicy::{Always, IfNotPresent, Never},
-    Settings,
 };
 
 use super::{
@@ -17,7 +16,7 @@ use super::{
 #[tokio::test]
 async fn a_replaced_archive_wins_and_a_local_builds_latest_needs_no_registry() {
     let dir = directory();
-    let only_mirrors = |settings: &mut Settings| settings.default_endpoint = false;
+    let only_mirrors = |settings: &mut Config| settings.default_endpoint = false;
     let (model, images) = (Model::start().await, open(dir.path(), only_mirrors).await.unwrap());
     model.push("latest", "registry", "linux");
     model.push("1", "registry", "linux");

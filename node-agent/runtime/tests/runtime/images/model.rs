@@ -14,7 +14,7 @@ use axum::{
     response::{IntoResponse, Redirect, Response},
 };
 use futures_util::{StreamExt, stream};
-use node_agent_runtime::image::{self, Credential, Images, Settings};
+use node_agent_runtime::image::{self, Credential, Images};
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::{net::TcpListener, task::JoinSet};
@@ -207,16 +207,14 @@ fn large_layer(bytes: &[u8], start: usize, fault: Fault) -> Response {
 }
 
 /// A store in `dir/images`, with archives in `dir/archives` and registries in `dir/registries.yaml`.
-pub(super) async fn open(dir: &Path, change: impl FnOnce(&mut Settings)) -> Result<Images, image::Error> {
-    let mut settings = Settings { registries_file: Some(dir.join("registries.yaml")), ..Settings::default() };
-    change(&mut settings);
-    let config = image::Config {
-        dir: dir.join("images"),
+pub(super) async fn open(dir: &Path, change: impl FnOnce(&mut image::Config)) -> Result<Images, image::Error> {
+    let mut config = image::Config {
         archives: Some(dir.join("archives")),
-        insecure_registries: Vec::new(),
-        parallel_pulls: 1,
+        registries_file: Some(dir.join("registries.yaml")),
+        ..image::Config::new(dir.join("images"))
     };
-    Images::open_with(config, settings).await
+    change(&mut config);
+    Images::open(config).await
 }
 
 /// The content of the image's file `mark`.
