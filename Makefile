@@ -35,7 +35,7 @@ SCRIPTS := $(filter-out $(PYTHON_TOOLS) $(UNCHECKED_TOOLS),$(TOOLS)) \
 	$(wildcard chaos-tests/tests/vm/* chaos-tests/tests/volumes/*.sh)
 PYTHON_SCRIPTS := bench/instructions.py $(wildcard bench/*/*.py) $(PYTHON_TOOLS) chaos-tests/tests/guides/transcript.py testing/fixtures/device-plugin
 
-.PHONY: up down status check test test-slow list-slow lint lint-rust lint-format lint-ui lint-scripts lint-licences \
+.PHONY: up down status check list-check test test-slow list-slow lint lint-rust lint-format lint-ui lint-scripts lint-licences \
 	bench build dist profile release docs chaos differential fuzz advisories soak evidence annotations descriptions grpc
 
 up: ## Start three masters and two workers on this machine, from a quick build unless the optimised one is up to date.
@@ -68,7 +68,7 @@ docs: ## Build the manual as a site, and check its links.
 
 # One commit has one verdict: properties are tried on the same cases each time, as the simulation is. `make chaos` draws fresh ones.
 check test: export PROPTEST_RNG_SEED ?= 1
-check: ## Lint and test what differs from main, and what depends on it: make check SINCE=HEAD CLUSTERS=no
+check: ## Lint and test what a change affects, and a smoke set with real clusters: make check SINCE=HEAD CLUSTERS=no
 	@$(KEEP_SUDO)
 	@tools/test/check
 

@@ -96,6 +96,11 @@ impl Checkout {
         self.sh(&format!("install text bin/{name}"));
     }
 
+    /// Puts Python itself on the PATH, because a version manager's wrapper would need more of this machine.
+    fn add_python(&self) {
+        self.sh("ln -s \"$(python3 -c 'import sys; print(sys.executable)')\" system/python3");
+    }
+
     fn build(&self, name: &str, version: &str) {
         fs::write(self.path("main.c"), STAND_IN).expect("the source is written");
         self.sh(&format!("cc '-DVERSION=\"{version}\"' main.c -o {name}"));

@@ -1,4 +1,4 @@
-//! What the quick build relies on (docs/decisions/0131).
+//! What the quick build (docs/decisions/0131) and `make check` rely on.
 
 use std::{collections::BTreeSet, fs, path::Path, process::Command};
 
@@ -20,6 +20,13 @@ fn one_package_has_the_features_of_all_tests() {
     let (own, all) = (features("--package=all-features"), features("--workspace"));
     let differences = Vec::from_iter(all.difference(&own).cloned());
     complain("add the new dependency or feature to testing/features/Cargo.toml, or it is compiled twice", &differences);
+}
+
+#[test]
+fn every_row_of_the_table_of_make_check_selects_tests() {
+    let mut verify = Command::new(root().join("tools/test/affected"));
+    let output = verify.arg("--verify").current_dir(root()).output().expect("python3 runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
 #[test]
