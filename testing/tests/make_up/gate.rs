@@ -27,7 +27,7 @@ fn every_stage_can_fail_the_gate_and_only_the_first_two_end_it() {
         "bootstrap test",
         "compile --workspace",
         "make --no-print-directory",
-        "run-tests ",
+        "run-tests --partition",
         "ui test",
         "gate-report target/nextest/default/junit.xml",
     ];
@@ -39,11 +39,25 @@ fn every_stage_can_fail_the_gate_and_only_the_first_two_end_it() {
 }
 
 #[test]
+fn only_the_first_partition_has_lint_and_the_dashboard() {
+    let checkout = checkout_where("run-tests --partition", "echo $2 >>calls");
+    for (partition, is_first) in [("1/3", true), ("2/3", false), ("10/12", false)] {
+        checkout.make(&["test", &format!("PARTITION={partition}")]).unwrap();
+        let calls = checkout.calls();
+        contains(&calls, &[&format!("hash:{partition}\n"), "gate-report"]);
+        assert_eq!([calls.contains("make "), calls.contains("ui test")], [is_first; 2], "{calls}");
+    }
+    for wrong in ["PARTITION=2", "PARTITION=0/3", "PARTITION=4/3"] {
+        contains(&checkout.make(&["test", wrong]).unwrap_err(), &["write it like 2/3"]);
+    }
+}
+
+#[test]
 fn a_signal_ends_the_gate_and_its_test_runner() {
     // nextest handles Ctrl-C itself, and then exits as after a failure.
     for action in ["kill -INT $gate; exit 100", "kill -TERM $gate; exec sleep 120 >/dev/null 2>&1"] {
         let checkout = checkout_where(
-            "run-tests ",
+            "run-tests --partition",
             &format!("printf $$ >runner; gate=$(cut -d' ' -f4 /proc/$PPID/stat); {action}"),
         );
         // A shell cannot trap a signal that its caller ignores, as a job in the background does.
