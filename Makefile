@@ -27,7 +27,7 @@ PARTS :=
 # A plain `cargo build` leaves the dashboard out if it cannot be built. Here that is an error.
 export KONTIKI_REQUIRE_UI := 1
 TOOLS := $(filter-out %.md %.mk $(patsubst %/,%,$(wildcard tools/*/)),$(wildcard tools/* tools/*/*))
-PYTHON_TOOLS := $(addprefix tools/,docs list-interface record-demo test/affected test/cpu-time test/gate-report)
+PYTHON_TOOLS := $(addprefix tools/,docs list-interface record-demo test/affected test/cpu-time test/gate-report test/stage-digest)
 # These two are older than the checks of Python.
 UNCHECKED_TOOLS := tools/record-scheduler tools/volume-scenarios
 SCRIPTS := $(filter-out $(PYTHON_TOOLS) $(UNCHECKED_TOOLS),$(TOOLS)) \
@@ -58,7 +58,10 @@ profile: ## The same, guided by a profile of the benchmarks; compiles twice, whi
 	@tools/bootstrap bench
 	@tools/build/dist profile
 
-release: ## Build the programs, packages and image for x86-64 and arm64 in target/assets; compiles three times.
+# The stages of test-slow that a release may lack.
+UNTESTED :=
+release: ## Build the programs, packages and image for x86-64 and arm64 in target/assets, once test-slow has passed; compiles three times.
+	@tools/test/test-slow --require-all-but $(UNTESTED)
 	@tools/bootstrap release
 	@tools/release
 
@@ -72,7 +75,10 @@ check: ## Lint and test what a change affects, and a smoke set with real cluster
 	@$(KEEP_SUDO)
 	@tools/test/check
 
-test: ## Lint and tests, with the time of each stage; asks for root where hosts are network namespaces.
+list-check: ## What `make check` would run, and what it leaves to `make test`.
+	@tools/test/check --list
+
+test: ## Lint and tests, with the time of each stage; asks for root where hosts are network namespaces. A third: make test PARTITION=2/3
 	@$(KEEP_SUDO)
 	@tools/gate
 

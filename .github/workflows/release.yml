@@ -20,7 +20,8 @@ jobs:
           python-version-file: .python-version
       - name: Use the Rust that Cargo.toml names
         run: rustup default "$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)"
-      - run: make release
+      # The slow tier's records are on the machine that ran it, where `make release` has checked them before the tag was made.
+      - run: make release UNTESTED=all
       - name: Attach the files to a draft
         env:
           GH_TOKEN: ${{ github.token }}

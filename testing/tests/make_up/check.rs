@@ -26,7 +26,8 @@ fn committed() -> Checkout {
     checkout.write("base/src/disk.rs", "");
     checkout.write("base/tests/whole.rs", "");
     checkout.write(".gitignore", "calls\ntarget\n");
-    checkout.sh("mv bin/run-tests tools && mv tools/build/no-warnings given && cp tools/bootstrap tools/build/no-warnings");
+    checkout
+        .sh("mv bin/run-tests tools && mv tools/build/no-warnings given && cp tools/bootstrap tools/build/no-warnings");
     checkout.sh("git init -qb main && git config user.name test && git config user.email test@example.com");
     checkout.sh("git add . && git commit -qm first && git checkout -qb work");
     checkout
@@ -48,7 +49,9 @@ fn a_library_gets_its_tests_the_unit_tests_of_its_users_and_the_smoke_set() {
     let built = "-p base -p chaos-tests -p kontiki -p testing --lib --test processes --test tidy --test whole";
     let run = format!("binary_id(=base) | binary_id(=base::whole) | {SMOKE} | binary_id(=kontiki)");
     let expected = format!("lint-format\n{built} -E {run} | binary_id(=testing::tidy)\n");
-    for change in ["echo >>base/src/lib.rs", "echo >>base/src/lib.rs && git commit -qam second", "touch 'base/src/a b.rs'"] {
+    for change in
+        ["echo >>base/src/lib.rs", "echo >>base/src/lib.rs && git commit -qam second", "touch 'base/src/a b.rs'"]
+    {
         assert_eq!(calls_after(&checkout, change), expected, "{change}");
     }
     assert_eq!(calls_after(&checkout, "echo >>base/src/disk.rs"), expected.replace("smoke::", "disks|smoke::"));

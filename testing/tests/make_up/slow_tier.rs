@@ -8,6 +8,7 @@ const COMMIT: &str =
 /// A clone whose commit passes for the previous release, and that commit. A stand-in tool ends by running `bin/after-TOOL`, if that exists.
 fn repository() -> (Checkout, String) {
     let checkout = Checkout::new();
+    checkout.add_python();
     for tool in ["bootstrap", "run-tests", "vm-test", "systemd-test", "storage-test", "wireguard-test", "check-arm64"] {
         let record = format!("echo {tool} \"$@\" $KONTIKI_RELEASED $KONTIKI_OPTIMISED $KONTIKI_CASES_ON >>calls");
         checkout.script(tool, &format!("{record}\n[ ! -e bin/after-{tool} ] || after-{tool}"));
@@ -59,7 +60,7 @@ fn a_run_goes_on_after_a_failure_and_the_next_repeats_only_that() {
 fn a_pass_counts_only_for_the_source_that_it_ran_on() {
     let (checkout, _) = repository();
     let (stage, ran) = ("STAGES=arm64", "bootstrap arm64\ncheck-arm64\n");
-    for change in ["true", "echo >>README.md", "touch new", "echo >new", "chmod +x new", "rm LICENSE"] {
+    for change in ["true", "echo >>Makefile", "touch new", "echo >new", "chmod +x new", "rm LICENSE"] {
         checkout.sh(change);
         assert_eq!(run(&checkout, &[stage]), ran, "{change}");
     }
@@ -75,6 +76,53 @@ fn a_pass_counts_only_for_the_source_that_it_ran_on() {
     contains(&checkout.make(&["test-slow", stage]).unwrap(), &["not recorded"]);
     checkout.sh("rm edited");
     contains(&checkout.make(&["list-slow", stage]).unwrap(), &["due"]);
+}
+
+#[test]
+fn a_page_or_a_slow_module_counts_only_for_the_stages_that_read_it() {
+    let (checkout, _) = repository();
+    let slow = "chaos-tests/tests/slow";
+    checkout.write(&format!("{slow}/coredns.rs"), "use crate::{helper::ask, program};");
+    checkout.write(&format!("{slow}/helper.rs"), r#"const PAGE: &str = include_str!("../../../docs/dns.md");"#);
+    checkout.write(&format!("{slow}/slow_links.rs"), "use crate::volume_steps::steps;");
+    let in_tests = "#[cfg(test)]\nmod tests {\n    const PAGE: &str = include_str!(\"../../docs/tested.md\");\n}\n";
+    checkout
+        .write("kontiki/src/lib.rs", &format!("const HELP: &str = include_str!(\"../../docs/help.md\");\n{in_tests}"));
+    let stages = "STAGES=coredns,links,how-to";
+    run(&checkout, &[stages]);
+
+    for (file, expected) in [
+        ("docs/reference/results.md", ""),
+        ("docs/tested.md", ""),
+        ("chaos-tests/tests/slow/overload.rs", ""),
+        ("chaos-tests/tests/slow/helper.rs", "coredns"),
+        ("docs/dns.md", "coredns"),
+        ("docs/how-to/other.md", "links"),
+        ("docs/how-to/add-a-resource.md", "links how-to"),
+        ("docs/help.md", "coredns links how-to"),
+        ("docs/examples/app.yaml", "coredns links how-to"),
+        ("chaos-tests/tests/slow/main.rs", "coredns links how-to"),
+    ] {
+        checkout.sh(&format!("mkdir -p $(dirname {file}) && echo >>{file}"));
+        let said = checkout.make(&["test-slow", stages]).unwrap();
+        let ran: Vec<&str> = said.lines().filter_map(|line| line.strip_prefix("== ")?.split(':').next()).collect();
+        assert_eq!(ran.join(" "), expected, "{file}");
+    }
+}
+
+#[test]
+fn a_release_needs_a_pass_of_every_stage_that_is_not_named() {
+    let (checkout, _) = repository();
+    checkout.sh("echo '#!/bin/sh' >tools/release");
+    run(&checkout, &["STAGES=simulations"]);
+
+    let refusal = checkout.make(&["release", "UNTESTED=vm"]).unwrap_err();
+    contains(&refusal, &["have not passed", " faults ", " arm64. ", "make test-slow", "UNTESTED="]);
+    assert!(!refusal.contains("simulations") && !refusal.contains("vm-"), "{refusal}");
+    assert_eq!(checkout.calls(), "");
+
+    checkout.make(&["release", "UNTESTED=all"]).unwrap();
+    assert_eq!(checkout.calls(), "bootstrap release\n");
 }
 
 #[test]
