@@ -112,7 +112,7 @@ impl NodePlan<'_> {
     fn want(&mut self, task: Task) -> Option<Outcome> {
         let failure = |error: String| Some(Outcome { error: Some(error), ..Outcome::default() });
         let Some(report) = self.report.as_ref().filter(|report| report.takes_tasks) else {
-            return failure(format!("node {} is gone, or its agent is too old for this: upgrade it", self.name));
+            return failure(format!("node {} is gone, or its agent has not reported its storage", self.name));
         };
         let key = storage_tasks::key(LOCAL_OWNER, &task);
         let mut outcome = None;

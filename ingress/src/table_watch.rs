@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use client::{Balancer, HttpSource, Masters, Resource, Selection, Source, SourceEvent};
 use futures_util::StreamExt;
+use futures_util::future::OptionFuture;
 use http::{HeaderValue, Request, header};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -103,9 +104,9 @@ pub async fn follow(name: &str, sender: watch::Sender<Option<Snapshot>>) -> Resu
     let shutdown = CancellationToken::new();
     let _stop_probes = shutdown.clone().drop_guard();
     let token = directory.join("token");
-    let last =
-        LastTable { directory: TABLE_DIRECTORY.into(), secret: std::env::var(TABLE_SECRET).ok(), token: token.clone() };
-    if let Some(snapshot) = last.load() {
+    let secret = std::env::var(TABLE_SECRET).ok().filter(|_| Path::new(TABLE_DIRECTORY).is_dir());
+    let last = secret.map(|secret| LastTable { directory: TABLE_DIRECTORY.into(), secret });
+    if let Some(snapshot) = last.as_ref().and_then(LastTable::load) {
         tracing::info!("serving the last table until a master responds");
         sender.send_replace(Some(snapshot));
     } else {
@@ -122,10 +123,10 @@ pub async fn follow(name: &str, sender: watch::Sender<Option<Snapshot>>) -> Resu
             request
         },
     );
-    tokio::select! {
-        () = last.keep(sender.subscribe()), if Path::new(TABLE_DIRECTORY).is_dir() => {}
-        () = follow_with(client::kube_client::over(service, "kontiki-ingress-proxy"), namespace.trim(), name, sender) => {}
-    }
+    let client = client::kube_client::over(service, "kontiki-ingress-proxy");
+
+    let keep = OptionFuture::from(last.map(|last| last.keep(sender.subscribe())));
+    tokio::join!(keep, follow_with(client, namespace.trim(), name, sender));
     Ok(())
 }
 

@@ -276,7 +276,7 @@ impl Memory {
 #[derive(Default)]
 pub(crate) struct Excess {
     pub(crate) bytes: u64,
-    /// There is so much that the leader does not seem to compact it, as one of an earlier release would not.
+    /// There is so much that the leader does not seem to compact it.
     pub(crate) is_urgent: bool,
 }
 

@@ -315,7 +315,7 @@ fn a_claim_with_a_data_source_gets_its_volume_only_when_that_is_filled() {
     assert_plans(&caches, "persistentvolumeclaims a/clone", r#"selected-node":"n1""#);
     clone["metadata"]["annotations"][SELECTED_NODE] = "n1".into();
     update(&caches, clone);
-    assert_plans(&caches, "nodes n1", "its agent is too old");
+    assert_plans(&caches, "nodes n1", "its agent has not reported its storage");
     finish_tasks(&caches, &Value::Null);
     assert!(super::backup_tests::step(&caches, "nodes n1").contains(ASSIGN));
     finish_tasks(&caches, &json!({"error": "the disk is full"}));

@@ -141,7 +141,7 @@ pub async fn run(args: BackupArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
             Ok(())
         }
         BackupCommand::RemoveKeys(target) => {
-            catalog::call(&connect(&target).await?, Method::DELETE, RECOVERY_KEYS_PATH, None).await?;
+            connect(&target).await?.send(Method::DELETE, RECOVERY_KEYS_PATH, None).await?;
             say("The cluster has only its own recovery key now.");
             Ok(())
         }
@@ -153,7 +153,7 @@ async fn connect(target: &TargetArgs) -> Result<crate::cluster::Cluster> {
 }
 
 async fn take_over(cluster: &crate::cluster::Cluster) -> Result<&'static str> {
-    let was_copy = catalog::call(cluster, Method::POST, TAKE_OVER_PATH, None).await?["wasCopy"] == true;
+    let was_copy = cluster.send(Method::POST, TAKE_OVER_PATH, None).await?["wasCopy"] == true;
     let resumed = restore::cron_jobs::resume_all(cluster).await?;
     Ok(match was_copy || resumed > 0 {
         true => {

@@ -88,7 +88,7 @@ impl<'a> Needs<'a> {
     /// The room of a node that can have the data, or else why it cannot.
     fn room(&self, name: &str) -> Result<u64, String> {
         let report = report_of(self.caches, name).filter(|report| report.takes_tasks && is_ready(self.caches, name));
-        let report = report.ok_or("does not exist, is not ready, or is too old for this")?;
+        let report = report.ok_or("does not exist, is not ready, or has not reported its storage")?;
         let volumes = self.caches.of(&PERSISTENT_VOLUMES).by_term(&[TERM, name].concat());
         let (room, images) = room_after_promises(&report, &Vec::from_iter(volumes.iter().map(json_of)));
         let room = self.formers.iter().filter_map(|it| report.images.get(it).copied()).fold(room, u64::saturating_add);

@@ -5,14 +5,13 @@ use http::Method;
 use kontiki_access::routes::{NO_BACKUP_PLACE, RECOVERY_KEYS_PATH};
 use kontiki_api::repository::{CATALOG, Catalog, Repository};
 use kontiki_backup::key::RecoveryKey;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::cluster::{Cluster, has_code};
+use crate::cluster::Cluster;
 
 /// The repositories of a namespace or of all, or that of one claim, also if these are gone. It needs an administrator's rights.
 ///
-/// `has_code` finds 403 in the error for other users, 404 for masters of 0.2.0, and 409 for what waiting cannot mend, such as a
-/// missing `--backup-to`.
+/// `has_code` finds 403 in the error for other users, and 409 for what waiting cannot mend, such as a missing `--backup-to`.
 pub(crate) async fn fetch(cluster: &Cluster, namespace: Option<&str>, claim: Option<&str>) -> Result<Catalog> {
     let mut catalog = ask(cluster, namespace, claim).await?;
     // The masters read for a limited time, and each repository of 0.2.0 takes them half a second to open.
@@ -30,7 +29,7 @@ async fn ask(cluster: &Cluster, namespace: Option<&str>, claim: Option<&str>) ->
     ensure!(named.is_valid(), "give the claim's name alone, and its namespace with -n");
     let given = [("namespace", namespace), ("claim", claim)];
     let query = Vec::from_iter(given.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", value?))));
-    let listed = call(cluster, Method::GET, &format!("{CATALOG}?{}", query.join("&")), None).await?;
+    let listed = cluster.send(Method::GET, &format!("{CATALOG}?{}", query.join("&")), None).await?;
     serde_json::from_value(listed).context("the masters are of a later version: use their kontiki")
 }
 
@@ -41,13 +40,5 @@ pub(crate) fn lacks_place(error: &anyhow::Error) -> bool {
 
 /// Lets the cluster open the repositories of the cluster with this recovery key. A key that it has already changes nothing.
 pub(crate) async fn add_key(cluster: &Cluster, key: &RecoveryKey) -> Result<()> {
-    call(cluster, Method::POST, RECOVERY_KEYS_PATH, Some(&json!({"key": key.text()}))).await.map(drop)
-}
-
-/// Sends a request to a route that masters of 0.2.0 lack.
-pub(crate) async fn call(cluster: &Cluster, method: Method, path: &str, body: Option<&Value>) -> Result<Value> {
-    match cluster.send(method, path, body).await {
-        Err(error) if has_code(&error, 404) => Err(error.context("the masters are too old for this: upgrade them")),
-        response => response,
-    }
+    cluster.send(Method::POST, RECOVERY_KEYS_PATH, Some(&json!({"key": key.text()}))).await.map(drop)
 }

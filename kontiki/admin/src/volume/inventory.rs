@@ -121,7 +121,7 @@ async fn complete_from_repositories(cluster: &Cluster, items: &mut [Listed], vol
     }
     let catalog = match tokio::time::timeout(CATALOG_TIMEOUT, catalog::fetch(cluster, None, None)).await {
         // Only the records count for those who may not list, and without a place for backups.
-        Ok(Err(error)) if has_code(&error, 403) || has_code(&error, 404) || catalog::lacks_place(&error) => return,
+        Ok(Err(error)) if has_code(&error, 403) || catalog::lacks_place(&error) => return,
         listed => listed.ok().and_then(Result::ok),
     };
     for (item, volume) in items.iter_mut().zip(volumes).filter(|(item, _)| item.last_backup.is_none()) {

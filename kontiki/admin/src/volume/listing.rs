@@ -1,6 +1,6 @@
 //! `kontiki volume backups`: lists backups from their repositories, also those of claims and namespaces that are gone.
 //!
-//! Only administrators may do that. Others, and all users of masters of 0.2.0, get what the cluster has recorded of one claim.
+//! Only administrators may do that. Others get what the cluster has recorded of one claim.
 
 use anyhow::{Context as _, Result};
 use apimachinery::view::metadata;
@@ -125,7 +125,7 @@ async fn of_claim(cluster: &Cluster, name: Repository) -> Result<Backups> {
                 return describe(cluster, build!(Listed { repository: name })).await;
             }
         },
-        Err(error) if has_code(&error, 403) || has_code(&error, 404) => None,
+        Err(error) if has_code(&error, 403) => None,
         Err(error) => Some(format!("{error:#}")),
     };
     let recorded = backups::list(cluster, &name).await;

@@ -28,7 +28,7 @@ use crate::admin_routes::body_holding;
 /// These routes are outside flow control, so they have their own limits. Each upload has one file in memory.
 const UPLOADS_MAX: usize = 10;
 const DOWNLOADS_MAX: usize = 20;
-/// In each direction. An agent of 0.2.0 uses that many for one task.
+/// In each direction.
 const OF_ONE_NODE_MAX: usize = 5;
 const FILE_BYTES_MAX: usize = 64 << 20;
 const STALL_TIMEOUT: Duration = Duration::from_secs(90);
