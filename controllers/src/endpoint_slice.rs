@@ -13,7 +13,7 @@ use std::time::Duration;
 use apimachinery::collect::CollectMap as _;
 use apimachinery::view::{Unstructured, View as _};
 use client::Key;
-use k8s_openapi::api::core::v1::{Pod, Service};
+use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
@@ -64,21 +64,7 @@ pub static CONTROLLER: Controller = Controller {
     reconcile: |context, item| gather(context, item).unwrap_or_default(),
 };
 
-/// All that is looked at.
-pub struct View<'a> {
-    /// The Service.
-    pub service: &'a Service,
-    /// The pods that its selector selects.
-    pub pods: &'a [Pod],
-    /// The zone of each node that has one.
-    pub zones: &'a BTreeMap<String, String>,
-    /// The slices that this controller keeps for the Service.
-    pub slices: &'a [EndpointSlice],
-    /// For names of slices.
-    pub seed: u64,
-}
-
-/// A [`View`] with only what is read of each pod.
+/// What one Service's slices are decided from.
 struct Facts<'a> {
     service: &'a Service,
     pods: &'a [Arc<Backend>],
@@ -87,14 +73,7 @@ struct Facts<'a> {
     seed: u64,
 }
 
-/// Decides as the controller does, for a caller that has whole pods.
-pub fn reconcile(view: &View<'_>) -> Plan {
-    let pods = Vec::from_iter(view.pods.iter().map(Backend::of_typed).map(Arc::new));
-    let View { service, zones, slices, seed, .. } = *view;
-    decide(&Facts { service, pods: &pods, zones, slices, seed }, &hints::Capacity::new())
-}
-
-fn decide(view: &Facts<'_>, capacity: &hints::Capacity) -> Plan {
+fn reconcile(view: &Facts<'_>, capacity: &hints::Capacity) -> Plan {
     let mut plan = Plan::default();
     let service = view.service;
     if pods::selector(service).is_none() || service.metadata.deletion_timestamp.is_some() {
@@ -213,11 +192,11 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let view =
         Facts { service: &service, pods: &pods, zones: &zones(caches, &pods), slices: &slices, seed: context.seed };
     if !hints::is_auto(&service) {
-        return Some(decide(&view, &hints::Capacity::new()));
+        return Some(reconcile(&view, &hints::Capacity::new()));
     }
     let nodes = caches.of(&NODES).list();
     let capacity = hints::capacity(nodes.iter().filter_map(|node| decode(&NODES, node)));
-    let mut plan = decide(&view, &capacity.unwrap_or_default());
+    let mut plan = reconcile(&view, &capacity.unwrap_or_default());
     plan.wake(CAPACITY_CHECK);
     Some(plan)
 }

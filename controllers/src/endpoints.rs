@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Pod, Service};
+use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Service};
 use k8s_openapi::api::discovery::v1 as discovery;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
@@ -43,23 +43,7 @@ pub static CONTROLLER: Controller = Controller {
     reconcile: |context, item| gather(context, item).unwrap_or_default(),
 };
 
-/// All that is looked at.
-pub struct View<'a> {
-    /// The Service; `None` when it is gone.
-    pub service: Option<&'a Service>,
-    /// The pods that its selector selects.
-    pub pods: &'a [Pod],
-    /// The object of the Service's name.
-    pub endpoints: Option<&'a Endpoints>,
-}
-
-/// Decides as the controller does, for a caller that has whole pods.
-pub fn reconcile(view: &View<'_>) -> Plan {
-    let pods = Vec::from_iter(view.pods.iter().map(Backend::of_typed).map(Arc::new));
-    decide(view.service, &pods, view.endpoints)
-}
-
-fn decide(service: Option<&Service>, pods: &[Arc<Backend>], endpoints: Option<&Endpoints>) -> Plan {
+fn reconcile(service: Option<&Service>, pods: &[Arc<Backend>], endpoints: Option<&Endpoints>) -> Plan {
     let mut plan = Plan::default();
     match (service, endpoints) {
         (Some(service), _) if pods::selector(service).is_some() && service.metadata.deletion_timestamp.is_none() => {
@@ -198,7 +182,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     if wake_after.is_some() && !pods::is_urgent(endpoints.iter().flat_map(ready_uids), &pods) {
         return Some(Plan { wake_after, ..Plan::default() });
     }
-    Some(decide(service.as_ref(), &caches.backends(&pods), endpoints.as_ref()))
+    Some(reconcile(service.as_ref(), &caches.backends(&pods), endpoints.as_ref()))
 }
 
 fn ready_uids(endpoints: &Endpoints) -> impl Iterator<Item = Option<&str>> {

@@ -66,12 +66,7 @@ pub(crate) fn is_active(namespace: &Namespace) -> bool {
     namespace.metadata.deletion_timestamp.is_none() && phase != Some("Terminating")
 }
 
-/// Decides.
-pub fn reconcile(view: &View<'_>) -> Plan {
-    reconcile_with(view, &[], None)
-}
-
-fn reconcile_with(view: &View<'_>, aggregated: &[AggregatedApi], last_failure: Option<&Failure>) -> Plan {
+fn reconcile(view: &View<'_>, aggregated: &[AggregatedApi], last_failure: Option<&Failure>) -> Plan {
     let mut plan = Plan::default();
     let metadata = &view.namespace.metadata;
     let Some(name) = metadata.name.clone().filter(|_| metadata.deletion_timestamp.is_some()) else { return plan };
@@ -253,7 +248,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let contents: Vec<Content> =
         resources.iter().filter_map(|resource| content(context, resource, &item.key.name)).collect();
     let view = View { namespace: &namespace, resources: &resources, contents: &contents, now: context.now };
-    Some(reconcile_with(&view, &aggregated, context.last_failure.as_ref()))
+    Some(reconcile(&view, &aggregated, context.last_failure.as_ref()))
 }
 
 fn content(context: &Context<'_>, resource: &Resource, namespace: &str) -> Option<Content> {
@@ -388,7 +383,7 @@ status: {phase: Terminating, conditions: [
         let namespace = serde_saphyr::from_str(TERMINATING).unwrap();
         let view = View { namespace: &namespace, resources: &[], contents: &[], now: NOW.parse().unwrap() };
         let failure = Failure { reason: "Forbidden".to_owned(), message: "a webhook denied it".to_owned() };
-        let plan = reconcile_with(&view, &[], Some(&failure)).to_string();
+        let plan = reconcile(&view, &[], Some(&failure)).to_string();
         assert!(plan.contains(r#"a webhook denied it","reason":"ContentDeletionFailed","status":"True""#), "{plan}");
     }
 

@@ -81,11 +81,6 @@ pub struct View<'a> {
     pub now: Timestamp,
 }
 
-/// Decides for a node that no agent observes, and whose pods can all run elsewhere.
-pub fn reconcile(view: &View<'_>) -> Plan {
-    decide(view, &Judgement::by_lease(view.silent_for, view.grace), STOPPED, &|_| Mobility::Free)
-}
-
 /// Makes one move at a time: conditions, then taints, then pods. The next follows when the cache shows the last.
 ///
 /// `why_silent` is the reason for the conditions of a lost node.

@@ -82,13 +82,8 @@ pub struct View<'a> {
     pub last_failure: Option<Failure>,
 }
 
-/// Decides.
-pub fn reconcile(view: &View<'_>) -> Plan {
-    reconcile_as(&REPLICA_SET, view, None)
-}
-
 /// A status that is not urgent waits for the `pause`.
-fn reconcile_as(kind: &Kind, view: &View<'_>, pause: Option<Duration>) -> Plan {
+fn reconcile(kind: &Kind, view: &View<'_>, pause: Option<Duration>) -> Plan {
     let mut plan = Plan::default();
     let replica_set = view.replica_set;
     let Some(selector) = label_selector(&replica_set.spec.selector) else {
@@ -177,7 +172,7 @@ pub(crate) fn gather(kind: &Kind, context: &Context<'_>, item: &Item) -> Option<
     }
     let related = related_pods(caches, &replica_set);
     let related_nodes: Vec<&str> = views(&related).iter().filter(|pod| pod.digest.is_active()).map(node).collect();
-    Some(reconcile_as(
+    Some(reconcile(
         kind,
         &View {
             replica_set: &replica_set,
