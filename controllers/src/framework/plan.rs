@@ -2,10 +2,8 @@
 //!
 //! Tests compare its text form.
 
-use std::fmt;
 use std::time::Duration;
 
-use apimachinery::view::apps::v1::Deployment;
 use apimachinery::view::{self, Any, View as _};
 use client::event_recorder::{Event, Severity};
 use client::{Key, Resource};
@@ -15,6 +13,8 @@ use serde_json::Value;
 mod burst;
 mod deletion;
 pub(crate) mod merge_diff;
+#[cfg(test)]
+mod testing;
 
 pub(crate) use burst::Burst;
 pub use deletion::{DeletePrecondition, Deletion, Observed, Propagation};
@@ -211,90 +211,6 @@ pub(crate) fn normal(about: &ObjectReference, reason: &str, message: impl Into<S
 
 pub(crate) fn warning(about: &ObjectReference, reason: &str, message: impl Into<String>) -> Event {
     Event { about: about.clone(), severity: Severity::Warning, reason: reason.to_owned(), message: message.into() }
-}
-
-impl fmt::Display for Plan {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for step in &self.steps {
-            for request in &step.requests {
-                writeln!(formatter, "{}", request.action)?;
-                if let Some(event) = &request.on_success {
-                    writeln!(formatter, "  {}", EventText(event))?;
-                }
-            }
-        }
-        for event in &self.events {
-            writeln!(formatter, "{}", EventText(event))?;
-        }
-        if let Some(after) = self.wake_after {
-            writeln!(formatter, "wake after {after:?}")?;
-        }
-        if self.steps.is_empty() && self.events.is_empty() && self.wake_after.is_none() {
-            writeln!(formatter, "nothing to do")?;
-        }
-        Ok(())
-    }
-}
-
-struct EventText<'a>(&'a Event);
-
-impl fmt::Display for EventText<'_> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let event = self.0;
-        let name = event.about.name.as_deref().unwrap_or_default();
-        write!(formatter, "say {} {} on {name}: {}", event.severity.as_str(), event.reason, event.message)
-    }
-}
-
-impl fmt::Display for Action {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Create { resource, body } => {
-                let metadata = view::metadata(body);
-                write!(formatter, "create {resource} {}", key_of(metadata))?;
-                for (what, value) in [
-                    ("replicas", Value::from(Deployment::like(body).spec().replicas())),
-                    ("labels", metadata.labels().to_json()),
-                    ("annotations", metadata.annotations().to_json()),
-                ] {
-                    if !value.is_null() {
-                        write!(formatter, " {what}={value}")?;
-                    }
-                }
-                Ok(())
-            }
-            Self::Patch { resource, key, subresource, patch } => {
-                write!(formatter, "patch {resource}{} {key} {patch}", Slash(subresource))
-            }
-            Self::Put { resource, key, subresource, .. } => {
-                write!(formatter, "put {resource}{} {key}", Slash(subresource))
-            }
-            Self::Delete(deletion) => deletion.fmt(formatter),
-            Self::DeleteAll { resource, namespace, .. } => write!(formatter, "delete all {resource} in {namespace}"),
-            Self::Confirm(Precondition::Empty { resource, namespace }) => {
-                write!(formatter, "confirm no {resource} in {namespace}")
-            }
-            Self::Confirm(Precondition::Absent { resource, key, uid }) => {
-                write!(formatter, "confirm {resource} {key} {} is gone", uid.as_deref().unwrap_or_default())
-            }
-            Self::Confirm(Precondition::Alive { resource, key, .. }) => {
-                write!(formatter, "confirm {resource} {key} is alive")
-            }
-            Self::Confirm(Precondition::NoDependents { uid }) => write!(formatter, "confirm {uid} has no dependents"),
-            Self::Confirm(Precondition::Unclaimed { resource, field, values, .. }) => {
-                write!(formatter, "confirm no other of {resource} has {} in {field}", values.join(", "))
-            }
-            Self::Confirm(Precondition::Unused { key, by, .. }) => write!(formatter, "confirm no {by} use {key}"),
-        }
-    }
-}
-
-struct Slash<'a>(&'a str);
-
-impl fmt::Display for Slash<'_> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.0.is_empty() { Ok(()) } else { write!(formatter, "/{}", self.0) }
-    }
 }
 
 /// The key that an object's metadata or a reference gives.

@@ -1,7 +1,6 @@
 //! The deletion of one object. It has a reason, and applies only to the object as the controller saw it.
 
 use std::borrow::Cow;
-use std::fmt;
 
 use apimachinery::stored::StoredObject;
 use apimachinery::view;
@@ -136,17 +135,5 @@ impl From<&Value> for Observed {
 impl From<Deletion> for PlannedRequest {
     fn from(deletion: Deletion) -> Self {
         Action::Delete(deletion).into()
-    }
-}
-
-impl fmt::Display for Deletion {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "delete {} {}", self.resource, self.observed.key)?;
-        match self.propagation {
-            Propagation::Background => {}
-            Propagation::Foreground => formatter.write_str(" foreground")?,
-            Propagation::Orphan => formatter.write_str(" orphan")?,
-        }
-        self.grace_seconds.map_or(Ok(()), |seconds| write!(formatter, " grace={seconds}s"))
     }
 }
