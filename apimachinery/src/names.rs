@@ -63,7 +63,7 @@ pub fn dns1123_subdomain(name: &str) -> Vec<String> {
 
 /// A domain in which a resolver searches: a subdomain whose labels may have underscores, also in front.
 pub fn search_domain(name: &str) -> Vec<String> {
-    let shaped = |part: &str| is_label_shaped(part.strip_prefix('_').unwrap_or(part).replace('_', "-").as_bytes());
+    let shaped = |part: &str| is_label_shaped(part.trim_prefix('_').replace('_', "-").as_bytes());
     check(name, SUBDOMAIN_MAX, name.split('.').all(shaped), SEARCH_DOMAIN)
 }
 

@@ -101,7 +101,7 @@ impl Checker<'_> {
         if let Some((distance, (_, ty))) = self.locals.iter().rev().enumerate().find(|(_, (local, _))| local == root) {
             return (root == name).then(|| (ty.clone(), Op::Local(distance)));
         }
-        let name = name.strip_prefix('.').unwrap_or(&name);
+        let name = name.trim_prefix('.');
         if let Some(index) = self.environment.variables.iter().position(|(declared, _)| **declared == *name) {
             if !self.used.contains(&index) {
                 self.used.push(index);
@@ -212,7 +212,7 @@ impl Checker<'_> {
 }
 
 fn function(name: &str) -> Option<(&'static str, &'static [Overload])> {
-    let (name, overloads) = library::shared().functions.get_key_value(name.strip_prefix('.').unwrap_or(name))?;
+    let (name, overloads) = library::shared().functions.get_key_value(name.trim_prefix('.'))?;
     Some((name, overloads))
 }
 

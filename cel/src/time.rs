@@ -131,7 +131,7 @@ impl fmt::Display for Timestamp {
 
 /// The seconds of an offset such as `-02:30` or `5:00`.
 fn fixed_offset(text: &str) -> Option<i32> {
-    let (hours, minutes) = text.strip_prefix(['+', '-']).unwrap_or(text).split_once(':')?;
+    let (hours, minutes) = text.trim_prefix(['+', '-']).split_once(':')?;
     let (hours, minutes): (i32, i32) = (digits(Some(hours))?, digits(Some(minutes))?);
     let seconds = (hours <= 24 && minutes <= 60).then(|| hours * 3600 + minutes * 60)?;
     Some(if text.starts_with('-') { -seconds } else { seconds })

@@ -319,7 +319,7 @@ impl<P: Send + Sync + 'static> Cache<P> {
         let Some((key, before)) = state.put(after.clone()) else { return };
         state.index(&key, before.as_deref(), Some(&*after));
         let before = before.as_ref().map(typed);
-        state.index_terms(&key, before.as_deref().map(|before| self.terms(before)).unwrap_or_default(), terms);
+        state.index_terms(&key, before.as_deref().map_or_default(|before| self.terms(before)), terms);
         state.changed_last.truncate(CHANGED_LAST - 1);
         state.changed_last.push_front(key.clone());
         drop(state);

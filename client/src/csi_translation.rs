@@ -217,7 +217,7 @@ fn azure_file(source: &Value, volume: &Value) -> Result<Value, String> {
     let namespace =
         namespace.ok_or("the Secret of an unbound azureFile volume has no namespace: set secretNamespace")?;
     let (secret, share) = (source.secret_name(), source.share_name());
-    let account = secret.strip_prefix("azure-storage-account-").and_then(|rest| rest.strip_suffix("-secret"));
+    let account = secret.strip_circumfix("azure-storage-account-", "-secret");
     let metadata = view::metadata(volume);
     let group = metadata.annotations().get("kubernetes.io/azure-file-resource-group").unwrap_or_default();
     Ok(json!({

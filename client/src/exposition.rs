@@ -80,7 +80,7 @@ impl Family {
     pub fn add_part(&mut self, suffix: &str, labels: &Labels<'_>, value: &dyn Display) {
         let labels = Vec::from_iter(labels.iter().map(|(key, value)| format!("{key}=\"{}\"", escape(value))));
         let labels = if labels.is_empty() { String::new() } else { format!("{{{}}}", labels.join(",")) };
-        let time = self.time.map(|time| format!(" {time}")).unwrap_or_default();
+        let time = self.time.map_or_default(|time| format!(" {time}"));
         self.lines.push_str(&format!("{}{suffix}{labels} {value}{time}\n", self.name));
     }
 }

@@ -203,7 +203,7 @@ impl Warnings {
             if now >= at || (!said.is_empty() && said != *message) {
                 at = now + REPEAT;
                 said.clone_from(message);
-                let line = line.map(|line| format!(":{line}")).unwrap_or_default();
+                let line = line.map_or_default(|line| format!(":{line}"));
                 let short: String = message.chars().take(MESSAGE_CHARS_MAX).collect();
                 let text = format!("{}{line}: {short}", self.root.join(file).display());
                 tracing::warn!(problem = text, "a manifest needs attention");

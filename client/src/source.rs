@@ -403,7 +403,7 @@ async fn get(client: &kube::Client, selection: &Selection, query: &str) -> Resul
     }
     let code = response.status().as_u16();
     let body = response.into_body().collect().await.map_err(Error::Body)?.to_bytes();
-    let message = serde_json::from_slice::<Status>(&body).map(|status| status.message).unwrap_or_default();
+    let message = serde_json::from_slice::<Status>(&body).map_or_default(|status| status.message);
     Err(Error::Status { code, message })
 }
 

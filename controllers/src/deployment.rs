@@ -185,7 +185,7 @@ fn available(replica_set: &ReplicaSet) -> i32 {
 
 /// How many pods it has.
 fn actual(replica_set: &ReplicaSet) -> i32 {
-    replica_set.status.as_ref().map(|status| status.replicas).unwrap_or_default()
+    replica_set.status.as_ref().map_or_default(|status| status.replicas)
 }
 
 /// How many pods the deployment asks for.

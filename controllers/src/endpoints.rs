@@ -177,7 +177,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     }
     let present = caches.get(&ENDPOINTS, &item.key);
     let endpoints: Option<Endpoints> = present.as_ref().and_then(|present| decode(&ENDPOINTS, present));
-    let pods = service.as_ref().map(|service| pods::selected(caches, service)).unwrap_or_default();
+    let pods = service.as_ref().map_or_default(|service| pods::selected(caches, service));
     let wake_after = present.and_then(|present| pause_left(context, &present, pods.len()));
     if wake_after.is_some() && !pods::is_urgent(endpoints.iter().flat_map(ready_uids), &pods) {
         return Some(Plan { wake_after, ..Plan::default() });

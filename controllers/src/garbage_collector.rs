@@ -74,7 +74,7 @@ impl Owner {
 impl View<'_> {
     fn about(&self) -> ObjectReference {
         let served = self.context.caches.served().into_iter().find(|one| one.resource == *self.resource);
-        let kind = served.map(|one| one.kind).unwrap_or_default();
+        let kind = served.map_or_default(|one| one.kind);
         let header = self.object.object.header();
         let about = subject(&self.resource.api_version(), &kind, &header.namespace, &header.name, &header.uid);
         ObjectReference { namespace: about.namespace.clone().filter(|namespace| !namespace.is_empty()), ..about }

@@ -121,7 +121,7 @@ fn wake_gateway_of(set: &Cached, wake: &mut dyn FnMut(Item)) {
 }
 
 fn wake_parents(caches: &Caches, route: &Cached, wake: &mut dyn FnMut(Item)) {
-    for parent in route.decode::<Route>().map(|route| route.references()).unwrap_or_default() {
+    for parent in route.decode::<Route>().map_or_default(|route| route.references()) {
         if parent.kind == "Gateway" {
             wake_gateway(parent, wake);
         } else if parent.kind == "ListenerSet" {

@@ -147,7 +147,7 @@ fn reconcile_node(context: &Context<'_>, name: &str) -> Plan {
     let caches = context.caches;
     let [mut volumes, claims, contents] = [PERSISTENT_VOLUMES, PERSISTENT_VOLUME_CLAIMS, VOLUME_SNAPSHOT_CONTENTS]
         .map(|resource| Vec::from_iter(caches.of(&resource).by_term(&[TERM, name].concat()).iter().map(json_of)));
-    let node = caches.get(&NODES, &Key::new("", name)).as_ref().map(json_of).unwrap_or_default();
+    let node = caches.get(&NODES, &Key::new("", name)).as_ref().map_or_default(json_of);
     let report = report_of(caches, name);
     let (room, images) = report.as_ref().map_or((0, 0), |report| (report.available, report.images.len()));
     let (tasks, now, requests, plan) = (BTreeMap::new(), context.now, Vec::new(), Plan::default());
@@ -242,7 +242,7 @@ fn of_volume(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
 fn of_claim(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     occurrence.both().filter_map(|claim| node_of(claim)).for_each(|node| wake(node_item(node)));
     wake(Item::new(VOLUME_BACKUP_POLICIES, occurrence.key.clone()));
-    let claim = occurrence.after.or(occurrence.before).map(json_of).unwrap_or_default();
+    let claim = occurrence.after.or(occurrence.before).map_or_default(json_of);
     match Claim::of(&claim).spec().volume_name() {
         "" => wake(Item::new(PERSISTENT_VOLUME_CLAIMS, occurrence.key.clone())),
         name => {

@@ -289,7 +289,7 @@ fn of_lease(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
         wake(Item::new(NODES, Key::new("", occurrence.key.name.clone())));
     }
 
-    let missed = |lease: Option<&Cached>| lease.map(|it| observers::named(it, MISSED_ANNOTATION)).unwrap_or_default();
+    let missed = |lease: Option<&Cached>| lease.map_or_default(|it| observers::named(it, MISSED_ANNOTATION));
     let before = missed(occurrence.before);
     let after = missed(occurrence.after);
     if before != after {

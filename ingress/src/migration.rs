@@ -85,7 +85,7 @@ pub fn claims_of_table(parts: &[parts::Data]) -> Result<Claims, parts::Error> {
     }
 
     let table: Table = serde_json::from_str(document.get())?;
-    Ok(table.listeners.iter().find(|listener| listener.tls).map(claims_of_listener).unwrap_or_default())
+    Ok(table.listeners.iter().find(|listener| listener.tls).map_or_default(claims_of_listener))
 }
 
 fn claims_of_listener(listener: &Listener) -> Claims {

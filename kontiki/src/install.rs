@@ -61,7 +61,7 @@ pub(crate) async fn run(args: InstallArgs, say: &mut dyn FnMut(&str)) -> Result<
     let mut installation = Installation {
         is_new_master: plan.server.as_ref().is_some_and(|args| !args.dir.join("master.json").exists()),
         is_new_node: plan.agent.as_ref().is_some_and(|args| !args.dir.join("node.json").exists()),
-        former_files: Service::ALL.map(|service| plan.dir(service).map(names_in).unwrap_or_default()),
+        former_files: Service::ALL.map(|service| plan.dir(service).map_or_default(names_in)),
         modules,
         proxies,
         former_proxies,

@@ -65,7 +65,7 @@ pub fn huge_pages() -> BTreeMap<u64, u64> {
     let pools = std::fs::read_dir("/sys/kernel/mm/hugepages").into_iter().flatten().flatten();
     let sized = |pool: std::fs::DirEntry| -> Option<(u64, u64)> {
         let name = pool.file_name();
-        let size = name.to_str()?.strip_prefix("hugepages-")?.strip_suffix("kB")?.parse::<u64>().ok()? * 1024;
+        let size = name.to_str()?.strip_circumfix("hugepages-", "kB")?.parse::<u64>().ok()? * 1024;
         let count: u64 = std::fs::read_to_string(pool.path().join("nr_hugepages")).ok()?.trim().parse().ok()?;
         Some((size, size.saturating_mul(count)))
     };

@@ -300,7 +300,7 @@ pub fn node_facts(node: &Node) -> NodeFacts {
         labels: node.metadata.labels.clone().unwrap_or_default(),
         taints: spec.and_then(|spec| spec.taints.clone()).unwrap_or_default(),
         unschedulable: spec.and_then(|spec| spec.unschedulable) == Some(true),
-        allocatable: allocatable.map(Resources::of).unwrap_or_default(),
+        allocatable: allocatable.map_or_default(Resources::of),
         pods_max: allocatable.and_then(|amounts| amounts.get("pods")).map_or(0, client::storage::bytes),
         deleting: node.metadata.deletion_timestamp.is_some(),
     }

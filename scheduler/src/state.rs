@@ -338,7 +338,7 @@ impl State {
         let decision = attempt.decide(seed).map_err(|failure: Failure<'_>| {
             let is_leaving =
                 |uid: &str, pod: &PodInfo| self.victims.contains(uid) || (pod.preempted && pod.placed.facts.deleting);
-            let releases = attempt.devices.as_ref().map(|devices| devices.releases()).unwrap_or_default();
+            let releases = attempt.devices.as_ref().map_or_default(|devices| devices.releases());
             // With other devices the pod may fit without victims.
             let preempts = profile.preempts && failure.why.nodes > 0 && releases.is_empty();
             let preemption = preempts.then(|| preempt(&attempt, &failure, is_leaving));
@@ -361,7 +361,7 @@ impl State {
             let devices = node.and_then(|node| attempt.devices.as_ref()?.plan(node));
             Chosen { decision, volumes: volumes.unwrap_or_default(), devices }
         });
-        (outcome, attempt.devices.as_ref().map(|devices| devices.keys.clone()).unwrap_or_default())
+        (outcome, attempt.devices.as_ref().map_or_default(|devices| devices.keys.clone()))
     }
 
     /// Nominates the node for the pod. Returns the victims that nobody is deleting yet.

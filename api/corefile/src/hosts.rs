@@ -59,7 +59,7 @@ impl Hosts {
 
 /// In lower case, with the final dot.
 pub(crate) fn absolute(name: &str) -> String {
-    format!("{}.", name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase())
+    format!("{}.", name.trim_suffix('.').to_ascii_lowercase())
 }
 
 pub(crate) fn reverse(address: IpAddr) -> String {

@@ -373,7 +373,7 @@ fn plain(servers: &[&str]) -> Result<Forward> {
     }
     let mut forward = Forward::default();
     for server in servers {
-        let text = server.strip_prefix("dns://").unwrap_or(server);
+        let text = server.trim_prefix("dns://");
         match text.parse().or_else(|_| text.parse().map(|address: IpAddr| SocketAddr::new(address, DNS_PORT))) {
             Ok(address) => forward.servers.push(address),
             Err(_) if text == "/etc/resolv.conf" => forward.has_node_resolvers = true,
@@ -406,8 +406,8 @@ fn record(text: &str, template: &Template) -> Result<(u32, Data)> {
 }
 
 fn server_zone(text: &str) -> Result<String> {
-    let text = text.strip_prefix("dns://").unwrap_or(text);
-    match text.strip_suffix(":53").unwrap_or(text) {
+    let text = text.trim_prefix("dns://");
+    match text.trim_suffix(":53") {
         other if other.contains(':') => Err(format!("only plain DNS at port 53 is served; {NEEDS_COREDNS}")),
         range if range.contains('/') => Err("write a range as its zone, such as 168.192.in-addr.arpa".to_owned()),
         zone => name(zone),

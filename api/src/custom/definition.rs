@@ -189,14 +189,14 @@ impl<'d> Version<'d> {
         let scale = self.0.subresources().scale().present()?;
         let paths =
             [scale.spec_replicas_path(), scale.status_replicas_path(), scale.label_selector_path().unwrap_or_default()];
-        Some(paths.map(|path| path.strip_prefix('.').unwrap_or(path)))
+        Some(paths.map(|path| path.trim_prefix('.')))
     }
 
     /// The paths of the selectable fields, without their first dot.
     pub fn selectable(&self) -> impl Iterator<Item = &'d str> + use<'d> {
         self.0.selectable_fields().iter().map(|field| {
             let path = field.json_path();
-            path.strip_prefix('.').unwrap_or(path)
+            path.trim_prefix('.')
         })
     }
 

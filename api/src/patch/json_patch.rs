@@ -44,7 +44,7 @@ fn operation(mut operation: Value) -> Result<Operation, Error> {
         "copy" => return Ok(Operation::Copy { from: text("from")?, path }),
         _ => {}
     }
-    let value = operation.get_mut("value").map(Value::take).unwrap_or_default();
+    let value = operation.get_mut("value").map_or_default(Value::take);
     match op.as_str() {
         "add" => Ok(Operation::Add { path, value }),
         "replace" => Ok(Operation::Replace { path, value }),

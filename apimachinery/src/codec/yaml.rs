@@ -34,7 +34,7 @@ pub fn to_json(yaml: &str) -> Result<Vec<u8>, Error> {
 
 /// Upstream's message for each key that a map has twice: `line 8: key "a" already set in map`.
 pub fn duplicate_keys(yaml: &str) -> Vec<String> {
-    parse(yaml).map(|duplicates::Duplicates(messages)| messages).unwrap_or_default()
+    parse(yaml).map_or_default(|duplicates::Duplicates(messages)| messages)
 }
 
 fn parse<T: de::DeserializeOwned + Send>(yaml: &str) -> Result<T, Error> {

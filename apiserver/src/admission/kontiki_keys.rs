@@ -30,7 +30,7 @@ struct Entry<'a> {
 
 pub(super) fn warn(change: &Change<'_>, object: &Object) {
     let found = if change.subresource.is_empty() { entries(change, object) } else { Vec::new() };
-    let before = change.old.filter(|_| !found.is_empty()).map(|old| entries(change, old)).unwrap_or_default();
+    let before = change.old.filter(|_| !found.is_empty()).map_or_default(|old| entries(change, old));
     for Entry { path, place, key, value } in found.iter().filter(|entry| !before.contains(entry)) {
         // Some charts give a workload and its template the same annotations.
         let is_in_template = |other: &Entry<'_>| other.key == *key && other.place != *place;

@@ -76,7 +76,7 @@ fn addresses(change: &Change<'_>, service: &mut Object) -> Result<()> {
     let mut spec = service.spec();
     spec.ip_families().set(ranges.iter().map(families::name).collect::<Vec<_>>());
     spec.ip_family_policy().set_default("SingleStack");
-    spec.cluster_ip().set(ips.first().map(String::as_str).unwrap_or_default());
+    spec.cluster_ip().set(ips.first().map_or_default(String::as_str));
     spec.cluster_ips().set(ips);
     Ok(())
 }
@@ -199,7 +199,7 @@ fn health_check_port(change: &Change<'_>, service: &mut Object) -> Result<()> {
     let port = |service: &Object| Service::of(service).spec().health_check_node_port();
     let mut number = port(service);
     if number == 0 {
-        number = change.old.filter(|old| needs_health_check(old)).map(port).unwrap_or_default();
+        number = change.old.filter(|old| needs_health_check(old)).map_or_default(port);
     }
     if number == 0 {
         let view = change.storage.view();

@@ -72,7 +72,7 @@ impl Registry {
         let kinds = self.compiler.kinds(definition);
         let schema = |kind: &api::kind::Kind| {
             let version = definition.versions().find(|version| version.name() == kind.version);
-            version.map(|version| version.schema().to_string()).unwrap_or_default().into()
+            version.map_or_default(|version| version.schema().to_string()).into()
         };
         kinds.into_iter().map(|kind| Custom { kind, schema: schema(kind) }).collect()
     }

@@ -54,7 +54,7 @@ impl Catalog {
             groups: groups(&built_in, &custom),
             built_in,
             custom,
-            of_shapes: former.map(|former| former.of_shapes.clone()).unwrap_or_default(),
+            of_shapes: former.map_or_default(|former| former.of_shapes.clone()),
             ..Self::default()
         };
         let versions =

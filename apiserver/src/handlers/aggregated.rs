@@ -90,7 +90,7 @@ fn request(received: &Authorized, body: Option<Body>) -> Result<Request<Body>> {
     front_proxy::identify(&mut headers, received.user())?;
     let mut request = Request::new(body.unwrap_or_default());
     *request.method_mut() = received.method().clone();
-    *request.uri_mut() = received.uri_to_forward().path_and_query().cloned().map(Uri::from).unwrap_or_default();
+    *request.uri_mut() = received.uri_to_forward().path_and_query().cloned().map_or_default(Uri::from);
     *request.headers_mut() = headers;
     Ok(request)
 }

@@ -54,7 +54,7 @@ pub(crate) fn difference(
     old: Option<&Object>,
     new: Option<&Object>,
 ) -> (BTreeSet<String>, BTreeSet<String>) {
-    let held = |object: Option<&Object>| object.map(|object| of(kind, object)).unwrap_or_default();
+    let held = |object: Option<&Object>| object.map_or_default(|object| of(kind, object));
     let (before, after) = (held(old), held(new));
     (after.difference(&before).cloned().collect(), before.difference(&after).cloned().collect())
 }

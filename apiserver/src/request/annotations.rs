@@ -41,6 +41,6 @@ impl Annotations {
 
     /// What was added so far.
     pub(crate) fn snapshot(&self) -> BTreeMap<String, String> {
-        self.0.as_ref().map(|annotations| annotations.lock().clone()).unwrap_or_default()
+        self.0.as_ref().map_or_default(|annotations| annotations.lock().clone())
     }
 }

@@ -172,7 +172,7 @@ fn decode_text(
     }
     let mut decoded = decoded?;
     decoded.forgive(expected.retired);
-    let mut problems = yaml.map(|yaml| duplicate_keys(yaml, &decoded.problems)).unwrap_or_default();
+    let mut problems = yaml.map_or_default(|yaml| duplicate_keys(yaml, &decoded.problems));
     if !problems.is_empty() {
         decoded.problems.retain(|problem| matches!(problem, Problem::Unknown(_)));
         if validation == FieldValidation::Strict {

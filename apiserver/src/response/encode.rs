@@ -148,7 +148,7 @@ pub(crate) fn body(object: &Object, encoding: Encoding) -> Vec<u8> {
 /// A Status as protobuf, from its JSON.
 pub(crate) fn status_protobuf(json: &[u8]) -> Vec<u8> {
     let message = object_type("", "v1", "Status").and_then(|ty| protobuf::message(ty, json).ok());
-    message.map(|message| protobuf::wrap("v1", "Status", &message)).unwrap_or_default()
+    message.map_or_default(|message| protobuf::wrap("v1", "Status", &message))
 }
 
 /// Decodes a stored object and gives it the envelope under which it is served.

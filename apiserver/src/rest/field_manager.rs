@@ -56,7 +56,7 @@ fn manager(context: &RequestContext, options: &WriteOptions) -> String {
     if !options.field_manager.is_empty() {
         return options.field_manager.clone();
     }
-    let agent = context.headers().get(header::USER_AGENT).map(HeaderValue::as_bytes).unwrap_or_default();
+    let agent = context.headers().get(header::USER_AGENT).map_or_default(HeaderValue::as_bytes);
     let agent = String::from_utf8_lossy(agent);
     let program = agent.split('/').next().unwrap_or_default();
     let mut name: String = program.chars().filter(|letter| !letter.is_control()).collect();

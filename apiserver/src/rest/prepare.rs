@@ -22,7 +22,7 @@ const SERVER_SET: [&str; 6] =
 
 /// Leaves each owner once, and tells the client if one stood there twice.
 pub(crate) fn distinct_owners(context: &RequestContext, object: &mut Object, when: &str) {
-    let owners = view::metadata(&*object).owner_references().as_node().map(Node::items).unwrap_or_default();
+    let owners = view::metadata(&*object).owner_references().as_node().map_or_default(Node::items);
     let repeated =
         |(at, owner): (usize, &Node)| owners[..at].contains(owner).then(|| OwnerReference::of(owner).uid().to_owned());
     let uids: BTreeSet<String> = owners.iter().enumerate().filter_map(repeated).collect();

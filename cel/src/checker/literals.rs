@@ -94,7 +94,7 @@ impl Checker<'_> {
 
     #[inline(never)]
     pub(super) fn object(&mut self, offset: usize, name: &str, fields: Vec<(usize, String, Item<Expr>)>) -> Checked {
-        let object = match self.type_named(name.strip_prefix('.').unwrap_or(name)) {
+        let object = match self.type_named(name.trim_prefix('.')) {
             Some(Type::Object(object)) => object,
             Some(other) => {
                 self.problems.add(offset, format!("'{other}' is not a message type"));

@@ -25,7 +25,7 @@ struct Amount {
 
 impl Amount {
     fn parse(text: &str) -> Result<Self, ParseError> {
-        let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
+        let unsigned = text.trim_prefix(['+', '-']);
         let suffix = unsigned.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
         let number = &unsigned[..unsigned.len() - suffix.len()];
         let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));

@@ -41,7 +41,7 @@ impl Leaf {
         let validity = certificate.validity();
         let (begins, expires) = (validity.not_before.timestamp(), validity.not_after.timestamp());
         let der = CertificateDer::from(pem.contents.as_slice());
-        let id = CertificateIdentifier::try_from(&der).map(|id| id.to_string()).unwrap_or_default();
+        let id = CertificateIdentifier::try_from(&der).map_or_default(|id| id.to_string());
         Some(Self { hosts: hosts.collect(), renew_at: expires - (expires - begins) / 3, expires, id })
     }
 

@@ -29,7 +29,7 @@ pub(super) fn advance(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>) -> Opti
 
 /// The size the new replica set should have now.
 pub(super) fn new_size(spec: &DeploymentSpec, sets: &Sets<'_>) -> i32 {
-    let present = sets.new.map(asked).unwrap_or_default();
+    let present = sets.new.map_or_default(asked);
     let recreate = spec.strategy.as_ref().and_then(|strategy| strategy.type_.as_deref()) == Some("Recreate");
     if recreate || present > wanted(spec) {
         return wanted(spec);

@@ -90,7 +90,7 @@ fn counts(view: &View<'_>, sets: &Sets<'_>) -> DeploymentStatus {
     DeploymentStatus {
         observed_generation: view.deployment.metadata.generation,
         replicas: some(sum(actual)),
-        updated_replicas: some(sets.new.map(actual).unwrap_or_default()),
+        updated_replicas: some(sets.new.map_or_default(actual)),
         ready_replicas: some(super::total(sets.all().filter_map(ready))),
         available_replicas: some(sum(available)),
         unavailable_replicas: some(sum(super::asked) - sum(available)),

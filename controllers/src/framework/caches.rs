@@ -526,7 +526,7 @@ pub(crate) fn finalizers(entry: &Cached) -> Vec<String> {
         finalizers: Vec<String>,
     }
     let parsed: Result<Object, _> = serde_json::from_slice(entry.object.json());
-    parsed.map(|object| object.metadata.finalizers).unwrap_or_default()
+    parsed.map_or_default(|object| object.metadata.finalizers)
 }
 
 /// Whether the JSON of an object contains `word`: a cheap test before decoding.

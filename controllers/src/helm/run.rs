@@ -154,7 +154,7 @@ impl Run {
         }
         run.check(caches, &key)?;
         run.add_source()?;
-        let config = caches.typed::<Chart>(&CONFIGS, &key).map(|config| config.spec).unwrap_or_default();
+        let config = caches.typed::<Chart>(&CONFIGS, &key).map_or_default(|config| config.spec);
         run.inputs.update(config.to_string());
         let config: Spec = read_spec("HelmChartConfig", &config)?;
         // `run` is changed while its spec is read.

@@ -221,7 +221,7 @@ impl NodePlan<'_> {
             keep_daily: settings.keep_daily()?,
             pause_seconds: settings.pause_seconds(cause)?,
             occasion: name,
-            namespace_uid: namespace.map(|it| it.object.header().uid.to_string()).unwrap_or_default(),
+            namespace_uid: namespace.map_or_default(|it| it.object.header().uid.to_string()),
             capacity: capacity(volume),
             verify: verify || suspicion.is_open,
             is_default,

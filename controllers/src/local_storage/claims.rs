@@ -52,7 +52,7 @@ pub(super) fn volume_type<'a>(claim: &Value, class: &'a Value) -> Result<&'a str
 /// Warns of a pending claim that cannot be provisioned, even before it has a pod.
 pub(super) fn explain(caches: &Caches, key: &Key) -> Plan {
     let mut plan = Plan::default();
-    let claim = caches.get(&PERSISTENT_VOLUME_CLAIMS, key).as_ref().map(json_of).unwrap_or_default();
+    let claim = caches.get(&PERSISTENT_VOLUME_CLAIMS, key).as_ref().map_or_default(json_of);
     let Some(class) = class_of_pending(caches, &claim, DRIVER) else { return plan };
     let kind = volume_type(&claim, &class);
     match kind.as_ref().map(|kind| sources::of(caches, &claim, kind)) {

@@ -47,7 +47,7 @@ const CHARS_MAX: usize = 600;
 /// The trials that a rehearsal has under way.
 pub(super) fn running(entry: &Entry<Digest>) -> Vec<Trial> {
     let run = entry.decode::<BackupRehearsal>().ok().and_then(|it| it.status?.run);
-    run.map(|run| run.running).unwrap_or_default()
+    run.map_or_default(|run| run.running)
 }
 
 /// The scratch volume has a name of its own in each run, so that no earlier outcome counts.
@@ -155,7 +155,7 @@ impl Pass<'_> {
         }
         for trial in stranded {
             let (namespace, name) = trial.claim.split_once('/').unwrap_or_default();
-            let home = local_volume(self.caches, &Key::new(namespace, name)).map(|(_, node)| node).unwrap_or_default();
+            let home = local_volume(self.caches, &Key::new(namespace, name)).map_or_default(|(_, node)| node);
             if !self.place(trial.clone(), &home) {
                 self.run.running.push(trial);
             }

@@ -71,7 +71,7 @@ impl NodePlan<'_> {
             return Some(Outcome::default());
         };
         let name = CsiVolume { driver: DRIVER.to_owned(), handle: from.to_owned() }.unique_name();
-        let volume = self.caches.naming_csi_volume(&PERSISTENT_VOLUMES, &name).first().map(json_of).unwrap_or_default();
+        let volume = self.caches.naming_csi_volume(&PERSISTENT_VOLUMES, &name).first().map_or_default(json_of);
         let claim = claim_of(self.caches, &volume).unwrap_or_default();
         let pause_seconds = match BackupSettings::of_json(self.caches, &claim).pause_seconds(Cause::Asked) {
             Ok(seconds) => seconds,

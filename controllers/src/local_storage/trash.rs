@@ -58,7 +58,7 @@ fn describe(volume: &Value) -> DeletedVolume {
         handle: handle(volume).to_owned(),
         form: form_of(volume),
         claim: format!("{}/{}", spec.claim_ref().namespace(), spec.claim_ref().name()),
-        time: released.map(Time).unwrap_or_default(),
+        time: released.map_or_default(Time),
         capacity: capacity(volume),
         class: storage_class_of(volume).unwrap_or_default().to_owned(),
         access_modes: spec.access_modes().to_strings(),

@@ -288,7 +288,7 @@ async fn write(client: &kube::Client, method: Method, path: &str, body: &Value) 
 
 fn build(method: Method, path: &str, body: Option<&Value>) -> Result<Request<Vec<u8>>, kube::Error> {
     let kind = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
-    let bytes = body.map(|body| body.to_string().into_bytes()).unwrap_or_default();
+    let bytes = body.map_or_default(|body| body.to_string().into_bytes());
     Request::builder()
         .method(method)
         .uri(path)

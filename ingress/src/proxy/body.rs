@@ -117,7 +117,7 @@ impl Body for RequestBody {
         match self {
             Self::Empty => SizeHint::with_exact(0),
             Self::Client { body, .. } => body.size_hint(),
-            Self::Copy(copy) => copy.bytes_left.map(SizeHint::with_exact).unwrap_or_default(),
+            Self::Copy(copy) => copy.bytes_left.map_or_default(SizeHint::with_exact),
         }
     }
 }

@@ -92,7 +92,7 @@ fn is_match(pattern: &str, origin: &str) -> bool {
         return origin.contains("://");
     }
     let Some((before, after)) = pattern.split_once('*') else { return pattern == origin };
-    let labels = origin.strip_prefix(before).and_then(|rest| rest.strip_suffix(after)).unwrap_or_default();
+    let labels = origin.strip_circumfix(before, after).unwrap_or_default();
     !before.is_empty()
         && !labels.is_empty()
         && labels.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.'))

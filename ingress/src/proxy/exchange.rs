@@ -87,7 +87,7 @@ impl Exchange {
 
 /// The query is left out, since it often holds credentials.
 fn describe(client: &Origin, request: &Parts) -> Result<String, fmt::Error> {
-    let header = |name| request.headers.get(name).map(HeaderValue::as_bytes).unwrap_or_default();
+    let header = |name| request.headers.get(name).map_or_default(HeaderValue::as_bytes);
     let host = request.uri.host().map_or_else(|| header(HOST), str::as_bytes);
     let mut line = String::with_capacity(384);
     write!(

@@ -41,14 +41,14 @@ impl<T> HostMap<T> {
 /// The host of an authority, in lower case and without port or final dot. `None` if it is malformed.
 pub(super) fn name(authority: &str) -> Option<Cow<'_, str>> {
     let (name, port) = authority.rsplit_once(':').filter(|_| !authority.ends_with(']')).unwrap_or((authority, ""));
-    let is_valid = match name.strip_prefix('[').and_then(|name| name.strip_suffix(']')) {
+    let is_valid = match name.strip_circumfix('[', ']') {
         Some(address) => address.parse::<std::net::Ipv6Addr>().is_ok(),
         None => name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_')),
     };
     if !is_valid || name.len() > NAME_BYTES_MAX || !port.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
-    let name = name.strip_suffix('.').unwrap_or(name);
+    let name = name.trim_suffix('.');
     let has_capitals = name.bytes().any(|byte| byte.is_ascii_uppercase());
     Some(if has_capitals { Cow::Owned(name.to_ascii_lowercase()) } else { Cow::Borrowed(name) })
 }

@@ -226,7 +226,7 @@ fn redirect(how: &Redirect, asked: &Asked, request: &Parts, client: &Origin) -> 
             let scheme = how.scheme.as_deref().unwrap_or(client.scheme());
             let port = how.port.or(how.scheme.is_none().then_some(client.port));
             let port = port.filter(|port| !matches!((scheme, *port), ("http", 80) | ("https", 443)));
-            let port = port.map(|port| format!(":{port}")).unwrap_or_default();
+            let port = port.map_or_default(|port| format!(":{port}"));
             let path = asked.path(request, how.path.is_some());
             let target = routes::target(how.path.as_ref(), path, request.uri.query()).ok_or(BAD_PATH)?;
             HeaderValue::try_from(format!("{scheme}://{host}{port}{target}").into_bytes()).map_err(|_| BAD_PATH)?

@@ -160,7 +160,7 @@ pub(super) fn cidr(text: &str) -> Result<String, String> {
 /// A CORS origin: `*`, or a scheme and an authority whose first label may be `*`.
 pub(super) fn origin(text: &str) -> Result<String, String> {
     let is_authority = |rest: &str| {
-        let rest = rest.strip_prefix("*.").unwrap_or(rest);
+        let rest = rest.trim_prefix("*.");
         !rest.contains(['*', '@']) && rest.parse::<http::uri::Authority>().is_ok()
     };
     if text == "*" || text.split_once("://").is_some_and(|(scheme, rest)| !scheme.is_empty() && is_authority(rest)) {

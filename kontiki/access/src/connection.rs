@@ -134,7 +134,7 @@ impl Connection {
             ensure!(merged.is_kontiki(context)?, NoCluster(NOT_KONTIKI.to_owned()));
             let mut access = merged.access(context)?;
             access.check_expiry()?;
-            let discovered = merged.id(context).map(proxy_cache::discovered_masters).unwrap_or_default();
+            let discovered = merged.id(context).map_or_default(proxy_cache::discovered_masters);
             access.servers.extend(discovered.iter().map(|address| format!("https://{address}")));
             anyhow::Ok(access)
         };

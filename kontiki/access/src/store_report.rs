@@ -135,7 +135,7 @@ impl MemberReport {
         Self {
             id: format!("{:016x}", member.id),
             name: member.name.clone(),
-            address: member.client_urls.first().map(|url| host(url)).unwrap_or_default(),
+            address: member.client_urls.first().map_or_default(|url| host(url)),
             voter: !member.is_learner,
             role,
             version: reply.map(|(_, version, ..)| version.clone()),

@@ -30,7 +30,7 @@ pub(crate) fn refused<T>(status: &Status) -> Result<T> {
 
 /// The objects of a list.
 pub(crate) fn into_items(mut list: Value) -> Vec<Value> {
-    UnstructuredList::edit(&mut list).items().make_json().as_array_mut().map(std::mem::take).unwrap_or_default()
+    UnstructuredList::edit(&mut list).items().make_json().as_array_mut().map_or_default(std::mem::take)
 }
 
 impl Cluster {
@@ -57,7 +57,7 @@ impl Cluster {
         loop {
             let media = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
             let request = Request::builder().method(&method).uri(path).header(header::CONTENT_TYPE, media);
-            let request = request.body(body.map(|body| body.to_string().into_bytes()).unwrap_or_default())?;
+            let request = request.body(body.map_or_default(|body| body.to_string().into_bytes()))?;
             match timeout(TIMEOUT, self.client.request(request)).await.context("the masters do not respond")? {
                 Err(error) if !matches!(&error, kube::Error::Api(it) if it.code < 500) && Instant::now() < deadline => {
                     sleep(RETRY).await
@@ -76,7 +76,7 @@ impl Cluster {
     }
 
     pub(crate) async fn list(&self, path: &str) -> Result<Vec<Value>> {
-        Ok(self.get(path).await?.map(into_items).unwrap_or_default())
+        Ok(self.get(path).await?.map_or_default(into_items))
     }
 
     pub(crate) async fn patch(&self, path: &str, patch: &Value) -> Result<Value> {

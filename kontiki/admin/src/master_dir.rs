@@ -59,7 +59,7 @@ pub(crate) fn own_master(args: &AdminArgs) -> Result<MasterDir> {
 pub(crate) fn own_masters(args: &AdminArgs) -> Result<Vec<MasterDir>> {
     let dirs = args.dirs();
     for dir in &dirs {
-        let local = || Ok(Cluster::open(dir)?.map(|cluster| MasterDir::all_of(&cluster)).unwrap_or_default());
+        let local = || Ok(Cluster::open(dir)?.map_or_default(|cluster| MasterDir::all_of(&cluster)));
         let found = MasterDir::load(dir).and_then(|master| master.map_or_else(local, |master| Ok(vec![master])));
         let masters = found.context("run this as root")?;
         if !masters.is_empty() {

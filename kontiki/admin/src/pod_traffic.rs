@@ -65,7 +65,7 @@ pub(crate) fn first(items: impl IntoIterator<Item = String>, separator: &str) ->
 
 fn named(paths: &[Path]) -> String {
     let text = |path: &Path| {
-        let via = path.via.as_ref().map(|relay| format!(" via {relay}")).unwrap_or_default();
+        let via = path.via.as_ref().map_or_default(|relay| format!(" via {relay}"));
         format!("{} -> {}{via}", path.from, path.to.as_deref().unwrap_or("other nodes"))
     };
     first(paths.iter().map(text), ", ")

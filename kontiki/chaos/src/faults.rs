@@ -351,7 +351,7 @@ pub(crate) fn find(name: &str) -> Option<&'static Fault> {
 /// The same for a name that a user has given.
 pub(crate) fn parse(name: &str) -> Result<&'static Fault, Usage> {
     find(name).ok_or_else(|| {
-        let meant = nearest(name).map(|near| format!(" did you mean {near}?")).unwrap_or_default();
+        let meant = nearest(name).map_or_default(|near| format!(" did you mean {near}?"));
         Usage(format!("there is no fault {name:?}:{meant} `kontiki chaos list` shows all"))
     })
 }

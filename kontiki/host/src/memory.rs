@@ -23,7 +23,7 @@ pub fn reservation_files(dir: &Path) -> [PathBuf; 2] {
 
 /// Reads the value of `--memory-budget`.
 pub fn parse_budget(text: &str) -> Result<u64, String> {
-    let quantity = text.strip_suffix('B').unwrap_or(text).parse::<Quantity>();
+    let quantity = text.trim_suffix('B').parse::<Quantity>();
     let bytes = u64::try_from(quantity.map_err(|_| "write it like 512MiB or 2GiB")?.value()).ok();
     let too_small = || format!("a master needs at least {}MiB; write it like 512MiB or 2GiB", BUDGET_MIN / MIB);
     bytes.filter(|bytes| *bytes >= BUDGET_MIN).ok_or_else(too_small)

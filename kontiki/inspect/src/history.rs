@@ -81,7 +81,7 @@ pub async fn run(args: &HistoryArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
 }
 
 pub(crate) async fn fetch(api: &Api, subject: &Subject, options: Options) -> Result<History, Failure> {
-    let before = options.before.map(|revision| format!("&historyBefore={revision}")).unwrap_or_default();
+    let before = options.before.map_or_default(|revision| format!("&historyBefore={revision}"));
     // One more, to compare the oldest with.
     let path = format!("{}?history={}{before}", subject.path(), options.limit + 1);
     let response = api.get(&path, JSON).await?;

@@ -38,7 +38,7 @@ impl Limit {
         if text == "none" {
             return Ok(Self(None));
         }
-        let quantity = text.strip_suffix('B').unwrap_or(text).parse::<Quantity>();
+        let quantity = text.trim_suffix('B').parse::<Quantity>();
         match quantity.map_err(|_| "write it like 512MiB or 2GiB, or `none` for no limit")?.value() {
             bytes if bytes < MIB_MIN << 20 => Err(format!("a host needs at least {MIB_MIN}MiB; write it like 2GiB")),
             bytes if bytes > machine => Err(format!("this machine has {}MiB; give each host less", machine >> 20)),

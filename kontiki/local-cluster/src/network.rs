@@ -77,7 +77,7 @@ pub(crate) fn renew(cluster: &Cluster, host: &Host) -> Result<()> {
     let (fabric, netns, port) = (cluster.netns(FABRIC), cluster.netns(&host.name), format!("p-{}", host.name));
     let link = ip(&["-n", &netns], "link show eth0\n").unwrap_or_default();
     let mac = link.split_ascii_whitespace().skip_while(|word| *word != "link/ether").nth(1);
-    let address = mac.map(|mac| format!("address {mac}")).unwrap_or_default();
+    let address = mac.map_or_default(|mac| format!("address {mac}"));
     // The old namespace lasts while anything refers to it, and its link would last with it.
     if ip(&["-n", &fabric], &format!("link show {port}\n")).is_ok() {
         ip(&["-n", &fabric], &format!("link del {port}\n"))?;

@@ -208,7 +208,7 @@ fn own_report(store: &Store) -> StoreReport {
         let is_own = member.id == own.member_id;
         MemberReport {
             id: format!("{:016x}", member.id),
-            address: member.client_urls.first().map(|url| store_report::host(url)).unwrap_or_default(),
+            address: member.client_urls.first().map_or_default(|url| store_report::host(url)),
             name: member.name,
             voter: !member.learner,
             role: if is_own { role } else { Role::Silent },

@@ -240,7 +240,7 @@ fn tls_san(text: &str) -> Result<String, String> {
     }
     let name = text.trim_end_matches('.').to_ascii_lowercase();
     let is_numeric = name.rsplit('.').next().is_some_and(|label| label.bytes().all(|byte| byte.is_ascii_digit()));
-    if is_numeric || !names::dns1123_subdomain(name.strip_prefix("*.").unwrap_or(&name)).is_empty() {
+    if is_numeric || !names::dns1123_subdomain(name.trim_prefix("*.")).is_empty() {
         return Err("write a DNS name or an IP address, without scheme or port".to_owned());
     }
     Ok(name)

@@ -116,7 +116,7 @@ impl<'a> Reporter<'a> {
             Some(stored) => stored.status,
             None => self.objects.create(&Default::default(), &object).await?.status,
         };
-        state.conditions = stored.as_ref().map(|stored| stored.conditions.clone()).unwrap_or_default();
+        state.conditions = stored.as_ref().map_or_default(|stored| stored.conditions.clone());
         for new in conditions {
             condition::set(&mut state.conditions, new);
         }

@@ -156,7 +156,7 @@ impl Upgrades {
         }
         let mut facts = self.services(plan.id)?;
         let same_plan = waiting.as_ref().filter(|waiting| waiting.what.0 == row.mod_revision);
-        facts.waited = same_plan.map(|waiting| waiting.since.elapsed()).unwrap_or_default();
+        facts.waited = same_plan.map_or_default(|waiting| waiting.since.elapsed());
         // A commit cannot be undone, so a clock that jumps ahead must not end the trial.
         if let Some(waiting) = same_plan.filter(|_| plan.phase == Phase::Trial) {
             facts.now = facts.now.min(waiting.began.checked_add(facts.waited)?);

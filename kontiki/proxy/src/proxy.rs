@@ -157,7 +157,7 @@ pub fn local_address(kubeconfig: &Kubeconfig) -> Result<SocketAddr> {
 }
 
 fn socket_address(url: &str) -> Result<SocketAddr> {
-    let address = url.strip_prefix("https://").unwrap_or(url);
+    let address = url.trim_prefix("https://");
     address.parse().with_context(|| format!("{url} in the kubeconfig is not https://<address>:<port>"))
 }
 

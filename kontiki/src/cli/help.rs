@@ -26,7 +26,7 @@ pub(super) fn in_groups(program: Command) -> Command {
     for (title, names) in GROUPS {
         writeln!(page, "\n{heading}{title}:{heading:#}").ok();
         for command in names.split(' ').filter_map(|name| program.find_subcommand(name)) {
-            let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+            let about = command.get_about().map_or_default(ToString::to_string);
             writeln!(page, "  {literal}{:<width$}{literal:#}  {about}", command.get_name()).ok();
         }
     }

@@ -68,7 +68,7 @@ pub(crate) fn of_this_master(args: &ServerArgs) -> Result<SavedFlags> {
     // The file also has the settings of this master's agent. A pipe has been read already.
     let file = Some(args.config.as_deref().unwrap_or(Path::new(kontiki_host::config_file::PATH)))
         .filter(|path| path.is_file());
-    let mut config = file.map(Config::read).transpose()?.flatten().map(|(_, config)| config).unwrap_or_default();
+    let mut config = file.map(Config::read).transpose()?.flatten().map_or_default(|(_, config)| config);
     let command = ServerArgs::augment_args(Command::new("server")).mut_args(|flag| match flag.get_long() {
         // Its parser reads the file.
         Some("scheduler-config") => flag.value_parser(clap::value_parser!(String)),

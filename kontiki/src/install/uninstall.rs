@@ -40,9 +40,8 @@ const MASTER_KEY: &str = "master.key";
 pub(crate) async fn run(args: UninstallArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     let _lock = super::lock()?;
     let manager = Manager::of_this_machine()?;
-    let config = lasting_only(
-        Config::read(Path::new(kontiki_host::config_file::PATH))?.map(|(_, config)| config).unwrap_or_default(),
-    );
+    let config =
+        lasting_only(Config::read(Path::new(kontiki_host::config_file::PATH))?.map_or_default(|(_, config)| config));
     let server: ServerArgs = config.args_of(Service::Server)?;
     let agent: AgentArgs = config.args_of(Service::Agent)?;
     let (is_master, node) = (server.dir.join("master.json").exists(), Node::load(&agent.dir)?);

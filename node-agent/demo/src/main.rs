@@ -128,7 +128,7 @@ fn answer(connection: &TcpStream, handler: &impl Handler) -> io::Result<()> {
     }
     let mut words = request.split_whitespace();
     let (method, path) = (words.next().unwrap_or("-"), words.next().unwrap_or("-"));
-    let peer = connection.peer_addr().map(|peer| peer.ip().to_string()).unwrap_or_default();
+    let peer = connection.peer_addr().map_or_default(|peer| peer.ip().to_string());
     let (status, body) = match handler(method, path, &peer) {
         Ok(body) => ("200 OK", body),
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => ("400 Bad Request", format!("{error}\n")),

@@ -207,7 +207,7 @@ impl Server {
             self.terminating |= signals.starts_with(&libc::SIGTERM.to_ne_bytes());
         }
         let runtime = self.namespaces.runtime.clone();
-        let mut earlier = runtime.as_deref().map(Runtime::take_reaped).unwrap_or_default();
+        let mut earlier = runtime.as_deref().map_or_default(Runtime::take_reaped);
         while let Some((pid, status)) = earlier.pop().or_else(|| rustix::process::wait(WaitOptions::NOHANG).ok()?) {
             let pid = pid.as_raw_nonzero().get().cast_unsigned();
             if let Some(runtime) = runtime.as_ref().filter(|runtime| runtime.sandbox_pid == Some(pid)) {

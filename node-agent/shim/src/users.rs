@@ -63,7 +63,7 @@ fn out_of_range(kind: &str, id: impl std::fmt::Display) -> String {
 
 /// The ID, if `text` is a number. A number is never looked up as a name, or the image could make it stand for root.
 fn number(kind: &str, text: &str) -> Result<Option<u32>, String> {
-    let digits = text.strip_prefix(['+', '-']).unwrap_or(text);
+    let digits = text.trim_prefix(['+', '-']);
     if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return Ok(None);
     }

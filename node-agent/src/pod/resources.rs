@@ -114,7 +114,7 @@ pub(crate) fn huge_pages_of_pod(pod: &Pod) -> BTreeMap<u64, u64> {
 /// The extended resources of the pod's containers that a ResourceClaim provides, and not the node.
 pub(crate) fn claimed_extended(pod: &Pod) -> &[ContainerExtendedResourceRequest] {
     let claim = pod.status.as_ref().and_then(|status| status.extended_resource_claim_status.as_ref());
-    claim.map(|claim| claim.request_mappings.as_slice()).unwrap_or_default()
+    claim.map_or_default(|claim| claim.request_mappings.as_slice())
 }
 
 /// What one container may use; without a limit of its own it has the pod's. `memory_capacity` is the node's.

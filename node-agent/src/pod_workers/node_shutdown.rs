@@ -44,7 +44,7 @@ pub(crate) async fn stop_pods(context: &Context) {
     let sandboxes = context.runtime.pods();
     tracing::info!(pods = sandboxes.len(), "the machine is shutting down: terminating all pods");
     // Of a pod that this agent has not read from the API yet, only the containers and their stop signals are known.
-    let pod_of = |uid: &str| context.table.by_uid(uid).map(|entry| entry.pod).unwrap_or_default();
+    let pod_of = |uid: &str| context.table.by_uid(uid).map_or_default(|entry| entry.pod);
     let mut volumes = context.volume_manager.begin_shutdown();
     let users: BTreeSet<String> = volumes.values().flatten().cloned().collect();
     let lowest_user = users.iter().map(|uid| priority(&pod_of(uid))).min();

@@ -153,7 +153,7 @@ async fn pass_on(
             return;
         }
         let Some(services) = &services else { continue };
-        let abandoned = api.clone().map(|slice| view.abandoned(slice)).unwrap_or_default();
+        let abandoned = api.clone().map_or_default(|slice| view.abandoned(slice));
         resets.retain(|master, _| abandoned.contains(master));
         for master in abandoned {
             let start = || {

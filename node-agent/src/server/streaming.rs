@@ -105,7 +105,7 @@ impl Streaming {
     fn container(&self, namespace: &str, pod: &str, name: &str) -> Result<Place, Refusal> {
         let entry = self.pods.by_name(namespace, pod).ok_or_else(no_pod)?;
         let pod_uid = crate::pod::uid(&entry.pod).to_owned();
-        let containers = self.runtime.pod(&pod_uid).map(|sandbox| sandbox.containers).unwrap_or_default();
+        let containers = self.runtime.pod(&pod_uid).map_or_default(|sandbox| sandbox.containers);
         let runs = containers.into_iter().rfind(|status| status.name == name && status.is_running());
         let missing = || Refusal(StatusCode::INTERNAL_SERVER_ERROR, format!("container not found (\"{name}\")"));
         let container_id = runs.ok_or_else(missing)?.id;

@@ -110,7 +110,7 @@ impl Csi {
     async fn settings(&self, driver: &str) -> Result<CSIDriverSpec, VolumeError> {
         let api: Api<CSIDriver> = Api::all(self.client.clone());
         let object = api.get_opt(driver).await.map_err(VolumeError::api("the CSIDriver", driver))?;
-        Ok(object.map(|object| object.spec).unwrap_or_default())
+        Ok(object.map_or_default(|object| object.spec))
     }
 
     /// What the driver's controller has reported of the attachment; an error until the volume is attached.

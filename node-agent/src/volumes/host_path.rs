@@ -35,7 +35,7 @@ impl Plugin for HostPathPlugin {
     }
 
     fn path(&self, volume: Published<'_>) -> PathBuf {
-        volume.spec.source.host_path.as_ref().map(|source| PathBuf::from(&source.path)).unwrap_or_default()
+        volume.spec.source.host_path.as_ref().map_or_default(|source| PathBuf::from(&source.path))
     }
 }
 

@@ -50,7 +50,7 @@ pub(super) fn mount(
     let mode = source.mode.and_then(|mode| u32::try_from(mode).ok()).map_or(DISK_MODE, |mode| mode & 0o1777);
     let mode = with_group(mode, fs_group);
     let size = source.size_limit.as_ref().and_then(|limit| bytes(&limit.0));
-    let size = size.map(|size| format!(",size={size}")).unwrap_or_default();
+    let size = size.map_or_default(|size| format!(",size={size}"));
     let options = format!("pagesize={page_size},mode={mode:o},gid={}{size}", fs_group.unwrap_or(0));
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
     nix::mount::mount(Some("hugetlbfs"), target, Some("hugetlbfs"), flags, Some(options.as_str()))?;

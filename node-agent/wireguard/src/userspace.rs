@@ -115,9 +115,7 @@ impl Process {
         client.set_write_timeout(Some(CLIENT_TIMEOUT))?;
         for line in BufReader::new(client.take(REQUEST_BYTES_MAX)).lines() {
             let response = match serde_json::from_str(&line?) {
-                Ok(Request::Get) => {
-                    Response::Ok(Some(self.engine.get().map(|engine| engine.state()).unwrap_or_default()))
-                }
+                Ok(Request::Get) => Response::Ok(Some(self.engine.get().map_or_default(|engine| engine.state()))),
                 Ok(Request::Set(change)) => match self.set(change) {
                     Ok(()) => Response::Ok(None),
                     Err(error) if error.kind() == io::ErrorKind::AddrInUse => Response::PortInUse,

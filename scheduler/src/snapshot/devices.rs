@@ -226,7 +226,7 @@ impl Devices {
 
     /// Takes the devices of an allocation, or with `None` begins a release. The claim must not be held.
     pub(crate) fn hold(&mut self, key: &Key, pod: &str, allocation: Option<AllocationResult>) {
-        let grants = allocation.as_ref().map(grants).unwrap_or_default();
+        let grants = allocation.as_ref().map_or_default(grants);
         self.count(&grants, 1);
         let hold = Hold { pod: pod.into(), wanted: allocation.map(Arc::new), grants, sent: None, doubted: false };
         if let Some(before) = self.holds.insert(key.clone(), hold) {

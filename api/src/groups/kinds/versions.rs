@@ -7,7 +7,7 @@ use super::KINDS;
 /// Where a version stands among others, the preferred ones first: stable before beta before alpha, late before early.
 fn version_rank(version: &str) -> (u8, Reverse<u32>, Reverse<u32>) {
     let number = |text: &str| Reverse(text.parse().unwrap_or(0));
-    let rest = version.strip_prefix('v').unwrap_or(version);
+    let rest = version.trim_prefix('v');
     for (rank, stage) in [(1, "beta"), (2, "alpha")] {
         if let Some((major, minor)) = rest.split_once(stage) {
             return (rank, number(major), number(minor));

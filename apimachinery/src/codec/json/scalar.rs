@@ -66,7 +66,7 @@ pub(crate) fn parse_duration(text: &str) -> Result<i64, Error> {
     let problem = |what: &str| Error::Text(format!("time: {what} duration {text:?}"));
     let (negative, mut rest) = match text.strip_prefix('-') {
         Some(rest) => (true, rest),
-        None => (false, text.strip_prefix('+').unwrap_or(text)),
+        None => (false, text.trim_prefix('+')),
     };
     if rest == "0" {
         return Ok(0);

@@ -133,7 +133,7 @@ pub fn translate(pattern: &str) -> String {
                 in_class = true;
                 // A bracket that comes first closes nothing.
                 let inner = rest[1..].strip_prefix('^').unwrap_or(&rest[1..]);
-                (rest.len() - inner.strip_prefix(']').unwrap_or(inner).len(), false)
+                (rest.len() - inner.trim_prefix(']').len(), false)
             }
             ']' => {
                 in_class = false;

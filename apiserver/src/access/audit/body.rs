@@ -44,7 +44,7 @@ impl Metadata {
         struct Object {
             metadata: Metadata,
         }
-        serde_json::from_str::<Object>(object).map(|object| object.metadata).unwrap_or_default()
+        serde_json::from_str::<Object>(object).map_or_default(|object| object.metadata)
     }
 }
 

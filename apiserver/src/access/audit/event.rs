@@ -77,7 +77,7 @@ impl Event {
             level,
             audit_id: text(super::ID_HEADER).unwrap_or_default().into_owned(),
             stage: Stage::RequestReceived,
-            request_uri: parts.uri.path_and_query().map(ToString::to_string).unwrap_or_default(),
+            request_uri: parts.uri.path_and_query().map_or_default(ToString::to_string),
             verb: info.verb(),
             user: user(caller),
             impersonated_user: None,

@@ -117,7 +117,7 @@ fn backup_path(path: &Path, mut time: Timestamp) -> PathBuf {
 fn backups(path: &Path) -> io::Result<Vec<(Timestamp, PathBuf)>> {
     let (prefix, suffix) = affixes(path);
     let time_of = |name: &str| {
-        let time = name.strip_suffix(GZIP).unwrap_or(name).strip_prefix(&prefix)?.strip_suffix(&suffix)?;
+        let time = name.trim_suffix(GZIP).strip_circumfix(&prefix, &suffix)?;
         Offset::UTC.to_timestamp(DateTime::strptime(TIME_IN_NAME, time).ok()?).ok()
     };
     let entries = fs::read_dir(std::path::absolute(path)?.parent().unwrap_or(path))?.flatten();

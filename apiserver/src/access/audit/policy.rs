@@ -102,7 +102,7 @@ impl Rule {
         if self.is_for_resources() && !self.non_resource_urls.is_empty() {
             return Err("nonResourceURLs cannot be combined with resources or namespaces: write two rules".to_owned());
         }
-        let is_url = |url: &str| url.starts_with('/') && !url.strip_suffix('*').unwrap_or(url).contains('*');
+        let is_url = |url: &str| url.starts_with('/') && !url.trim_suffix('*').contains('*');
         if let Some(url) = self.non_resource_urls.iter().find(|url| *url != "*" && !is_url(url)) {
             return Err(format!("nonResourceURLs: {url:?} must begin with /, and may have * only at its end"));
         }

@@ -169,7 +169,7 @@ impl Record {
         let omits_managed_fields = self.decision.omits_managed_fields;
         if let Some(request) = self.request.take() {
             let object = request.json(omits_managed_fields);
-            let metadata = object.as_deref().filter(|_| self.has_object()).map(Metadata::of).unwrap_or_default();
+            let metadata = object.as_deref().filter(|_| self.has_object()).map_or_default(Metadata::of);
             let fields =
                 [("name", metadata.name), ("uid", metadata.uid), ("resourceVersion", metadata.resource_version)];
             for (field, value) in fields {

@@ -245,7 +245,7 @@ impl TokenKeys {
         let key = |key: &Key| {
             // An uncompressed point: 4, then x and y of 32 bytes each.
             let point = key.pair.public_key().as_ref();
-            let half = |range| point.get(range).map(|bytes| URL_SAFE_NO_PAD.encode(bytes)).unwrap_or_default();
+            let half = |range| point.get(range).map_or_default(|bytes| URL_SAFE_NO_PAD.encode(bytes));
             serde_json::json!({
                 "use": "sig", "kty": "EC", "kid": key.id, "crv": "P-256", "alg": "ES256", "x": half(1..33), "y": half(33..65),
             })

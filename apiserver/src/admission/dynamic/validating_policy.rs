@@ -166,7 +166,7 @@ struct Verdict<'a> {
 impl<'a> Verdict<'a> {
     fn deny(&mut self, policy: &str, binding: Option<&Binding>, message: &str, reason: Reason) {
         self.denial.get_or_insert_with(|| {
-            let binding = binding.map(|binding| format!(" with binding '{}'", binding.name)).unwrap_or_default();
+            let binding = binding.map_or_default(|binding| format!(" with binding '{}'", binding.name));
             (format!("ValidatingAdmissionPolicy '{policy}'{binding} denied request: {message}"), reason)
         });
     }

@@ -66,7 +66,7 @@ pub(super) fn fill(service: &mut Object, old: Option<&Object>, ranges: &[Cidr]) 
     if is_reduced(service, old, ServiceSpec::ip_families) {
         families.truncate(1);
     }
-    let mut errors = old.map(|old| check_release(service, old)).unwrap_or_default();
+    let mut errors = old.map_or_default(|old| check_release(service, old));
     if families.len() > 1 && policy_of(service) == "SingleStack" {
         errors.invalid(&Path::SPEC.field("ipFamilyPolicy"), "SingleStack", TWO_FAMILIES);
     }

@@ -142,7 +142,7 @@ impl Writer {
         let Ok(request) = request else { return (StatusCode::BAD_REQUEST, format!("bad path {path}")) };
         let response = pipeline::handle(self.server.clone(), request).await;
         let code = response.status();
-        let body = response.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default();
+        let body = response.into_body().collect().await.map_or_default(|body| body.to_bytes());
         (code, String::from_utf8_lossy(&body).into_owned())
     }
 }

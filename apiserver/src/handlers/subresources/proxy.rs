@@ -56,7 +56,7 @@ pub(super) async fn serve(context: &RequestContext, body: Body) -> Result<Respon
 
 /// Relative links only work below a directory.
 fn redirect(uri: &Uri) -> Result<Response> {
-    let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+    let query = uri.query().map_or_default(|query| format!("?{query}"));
     let location = HeaderValue::from_bytes(format!("{}/{query}", uri.path()).as_bytes());
     let location = location.map_err(|error| Status::bad_request(error.to_string()))?;
     let mut response = Response::new(Body::empty());
@@ -133,7 +133,7 @@ async fn direct(address: IpAddr, port: u16) -> std::io::Result<impl Connection +
 /// The client's request as the other side gets it: without what concerns this server alone.
 fn request(context: &RequestContext, path: &str, host: &str, body: Body) -> Result<Request<Body>> {
     let bad = |error: &dyn std::fmt::Display| Status::bad_request(error.to_string());
-    let query = context.uri_to_forward().query().map(|query| format!("?{query}")).unwrap_or_default();
+    let query = context.uri_to_forward().query().map_or_default(|query| format!("?{query}"));
     let uri: PathAndQuery = format!("{path}{query}").parse().map_err(|error| bad(&error))?;
     let mut request = Request::new(body);
     *request.method_mut() = context.method().clone();

@@ -77,7 +77,7 @@ pub(crate) fn refuse_redirect(answer: &http::Response<Incoming>) -> Result<()> {
 /// A refusal in the other side's own words.
 pub(super) async fn text(answer: http::Response<Incoming>) -> String {
     let body = Limited::new(answer.into_body(), MESSAGE).collect().await;
-    body.map(|body| String::from_utf8_lossy(&body.to_bytes()).trim().to_owned()).unwrap_or_default()
+    body.map_or_default(|body| String::from_utf8_lossy(&body.to_bytes()).trim().to_owned())
 }
 
 async fn tie(client: OnUpgrade, node: OnUpgrade) {

@@ -88,7 +88,7 @@ fn ipv4_problem(text: &str) -> String {
 
 /// The first thing that is wrong with a malformed IPv6 address.
 fn ipv6_problem(text: &str) -> String {
-    let mut rest = text.strip_prefix("::").unwrap_or(text);
+    let mut rest = text.trim_prefix("::");
     let (mut has_gap, mut groups) = (rest.len() < text.len(), 0);
     while groups < 8 && !rest.is_empty() {
         let digits = rest.bytes().take_while(u8::is_ascii_hexdigit).count();
@@ -113,7 +113,7 @@ fn ipv6_problem(text: &str) -> String {
             Some(next) if has_gap && next.starts_with(':') => return at("multiple :: in address", next),
             Some(next) => {
                 has_gap |= next.starts_with(':');
-                next.strip_prefix(':').unwrap_or(next)
+                next.trim_prefix(':')
             }
         };
     }

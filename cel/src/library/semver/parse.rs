@@ -44,7 +44,7 @@ impl Version {
             rest if rest.starts_with(|first: char| first.is_ascii_digit()) => rest.to_owned(),
             rest => format!("0{rest}"),
         };
-        let mut parts: Vec<String> = text.strip_prefix('v').unwrap_or(text).splitn(3, '.').map(without_zeros).collect();
+        let mut parts: Vec<String> = text.trim_prefix('v').splitn(3, '.').map(without_zeros).collect();
         if parts.len() < 3 && parts.last().is_some_and(|last| last.contains(['+', '-'])) {
             return Err("short version cannot contain PreRelease/Build meta data".into());
         }

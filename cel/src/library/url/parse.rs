@@ -40,7 +40,7 @@ impl Url {
     pub(super) fn host_and_port(&self) -> (&str, &str) {
         let split = self.host.rsplit_once(':').filter(|(_, port)| is_digits(port));
         let (host, port) = split.unwrap_or((&self.host, ""));
-        (host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host), port)
+        (host.strip_circumfix('[', ']').unwrap_or(host), port)
     }
 
     /// The values of each query parameter. Malformed parameters are left out.

@@ -43,7 +43,7 @@ impl Observers {
             }
             let mut reports = noted.lock();
             let previous = reports.remove(&*change.key.name).unwrap_or_default();
-            let report = change.after.as_ref().map(|lease| read(lease, &previous)).unwrap_or_default();
+            let report = change.after.as_ref().map_or_default(|lease| read(lease, &previous));
             if !report.is_empty() {
                 reports.insert(change.key.name.to_string(), report);
             }

@@ -178,7 +178,7 @@ impl Restore<'_> {
     }
 
     pub(super) fn exchange(&mut self) -> Turn {
-        let pool = report_of(self.caches, self.node()).map(|report| report.pool).unwrap_or_default();
+        let pool = report_of(self.caches, self.node()).map_or_default(|report| report.pool);
         for record in self.status.volumes.clone() {
             let (own, other) =
                 (self.volume(&record.name), self.volume(&record.other).filter(|it| handle(it) == record.other));

@@ -94,7 +94,7 @@ impl Restore<'_> {
         }
         let report = report_of(self.caches, node)
             .ok_or_else(|| format!("node {node} does not exist, or has no local storage"))?;
-        let key = task.map(|task| storage_tasks::key(LOCAL_OWNER, &task)).unwrap_or_default();
+        let key = task.map_or_default(|task| storage_tasks::key(LOCAL_OWNER, &task));
         let is_damaged = report.progress.get(&key).is_some_and(|progress| progress.damage.is_some());
         match report.outcomes.get(&key) {
             Some(Outcome { error: Some(error), .. }) if is_damaged => Ok(Turn::Damaged(error.clone())),

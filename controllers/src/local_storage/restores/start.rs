@@ -85,7 +85,7 @@ impl Restore<'_> {
             }
             return self.check_move(&needs).map(|()| Step::BackingUp);
         }
-        let own = records.first().map(|record| record.former_node.clone()).unwrap_or_default();
+        let own = records.first().map_or_default(|record| record.former_node.clone());
         let stays = are_well && records.iter().all(|it| it.former_node == own) && needs.mismatch(&own).is_none();
         if let Some(node) = self.spec.node.clone().or_else(|| stays.then_some(own)) {
             needs.best(std::slice::from_ref(&node))?;

@@ -65,7 +65,7 @@ impl Issuer {
     pub(super) async fn carry_out(&self, mut task: Task) -> Result<(), String> {
         let (name, retry_after) = (task.secret.name.clone(), RetryAfter::default());
         if task.purpose == Purpose::Advice {
-            let id = task.ledger.issued(&name).map(|issued| issued.id.clone()).unwrap_or_default();
+            let id = task.ledger.issued(&name).map_or_default(|issued| issued.id.clone());
             let (renew_at, again) = match self.account(&retry_after).await {
                 Ok(account) => authority::advice(&account, &id).await,
                 Err(_) => (None, ADVICE_PERIOD),
@@ -136,7 +136,7 @@ impl Issuer {
         let account = self.account(retry_after).await?;
         let hosts: Vec<String> = task.hosts.keys().cloned().collect();
         let replaced = task.ledger.issued(&task.secret.name).filter(|_| task.purpose == Purpose::Renewal);
-        let replaced = replaced.map(|issued| issued.id.clone()).unwrap_or_default();
+        let replaced = replaced.map_or_default(|issued| issued.id.clone());
         let (mut order, challenges) = authority::open(&account, &hosts, &replaced).await?;
         let outcome = match self.spread(task, &challenges).await {
             Ok(()) => authority::validate(&mut order).await,

@@ -162,7 +162,7 @@ fn cors(filter: &CorsFilter) -> Result<Cors, String> {
         // Browsers leave out the default port.
         _ => checks::origin(origin).map(|origin| {
             let default = if origin.starts_with("https:") { ":443" } else { ":80" };
-            origin.strip_suffix(default).unwrap_or(&origin).to_owned()
+            origin.trim_suffix(default).to_owned()
         }),
     };
     Ok(Cors {

@@ -434,7 +434,7 @@ impl Route {
 
     pub(super) fn parent_statuses(&self) -> &[Value] {
         let parents = RouteStatus::of(&self.status).parents();
-        parents.as_json().and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
+        parents.as_json().and_then(Value::as_array).map_or_default(Vec::as_slice)
     }
 
     /// The Gateway or ListenerSet that a parent reference names.

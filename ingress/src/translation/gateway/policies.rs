@@ -168,7 +168,7 @@ impl BackendTlsPolicy {
 
     fn entries(&self) -> &[Value] {
         let ancestors = PolicyStatus::of(&self.status).ancestors();
-        ancestors.as_json().and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
+        ancestors.as_json().and_then(Value::as_array).map_or_default(Vec::as_slice)
     }
 
     fn ancestor(&self, entry: &Value) -> Option<Reference> {

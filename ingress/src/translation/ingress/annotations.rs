@@ -248,7 +248,7 @@ fn number(text: &str) -> Result<u32, String> {
 
 /// In milliseconds.
 fn seconds(text: &str) -> Result<u64, String> {
-    let seconds = text.strip_suffix('s').unwrap_or(text).parse::<u64>().ok().filter(|seconds| *seconds > 0);
+    let seconds = text.trim_suffix('s').parse::<u64>().ok().filter(|seconds| *seconds > 0);
     let seconds = seconds.ok_or_else(|| format!("{} is not a number of seconds above 0", quoted(text)))?;
     Ok(seconds.min(TIMEOUT_SECONDS_MAX) * 1000)
 }

@@ -98,7 +98,7 @@ impl<'a> Builder<'a, '_> {
             let chosen = own.or_else(|| self.shared_offer(&wildcard, &claim));
             if chosen.is_some() || self.offers.contains_key(&wildcard) {
                 // For a name that it does not know, the proxy presents its self-signed certificate.
-                let certificate = chosen.or(default).map(|offer| offer.certificate.clone()).unwrap_or_default();
+                let certificate = chosen.or(default).map_or_default(|offer| offer.certificate.clone());
                 names.push(ServerName { host: host.clone(), certificate });
             }
         }

@@ -18,7 +18,7 @@ use super::Role;
 /// The flags that the services get from the configuration file.
 fn configured() -> Result<(ServerArgs, AgentArgs)> {
     let path = kontiki_host::config_file::path();
-    let config = Config::read(&path)?.map(|(_, config)| config).unwrap_or_default();
+    let config = Config::read(&path)?.map_or_default(|(_, config)| config);
     Ok((config.args_of(Service::Server)?, config.args_of(Service::Agent)?))
 }
 

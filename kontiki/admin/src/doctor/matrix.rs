@@ -53,7 +53,7 @@ struct Peer {
 
 impl Peer {
     fn cell(&self) -> String {
-        let via = self.via.as_ref().map(|relay| format!(" via {relay}")).unwrap_or_default();
+        let via = self.via.as_ref().map_or_default(|relay| format!(" via {relay}"));
         format!("{} ({}{via})", self.check.cell(), self.path)
     }
 }

@@ -55,7 +55,7 @@ impl Cluster {
     }
 
     pub(super) fn pods_on(&self, node: &str) -> &[Pod] {
-        self.pods.get(node).map(Vec::as_slice).unwrap_or_default()
+        self.pods.get(node).map_or_default(Vec::as_slice)
     }
 
     /// The nodes that reach all volumes of the pod; `None` if any node does.

@@ -73,7 +73,7 @@ fn have_finished(nodes: &[Node], generation: u64) -> bool {
 fn conclusion(nodes: &[Node], generation: u64) -> Result<String> {
     let stalled = ready(nodes).filter(|node| !has_finished(node, generation)).filter_map(|node| {
         let port = node.record.as_ref()?.port + u16::from(!generation.is_multiple_of(2));
-        let problem = node.report.problem.as_deref().map(|text| format!("; {}", shown(text))).unwrap_or_default();
+        let problem = node.report.problem.as_deref().map_or_default(|text| format!("; {}", shown(text)));
         Some(format!("{}: UDP port {port}{problem}", node.name))
     });
     let stalled = first(stalled, "\n  ");

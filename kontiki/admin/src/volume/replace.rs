@@ -319,8 +319,7 @@ async fn follow(
         let is_gone = found.is_none();
         followed.object = found.unwrap_or_else(|| followed.object.clone());
         let status = followed.object.status.clone().unwrap_or_default();
-        let message =
-            condition::find(&status.conditions, READY).map(|ready| printable(&ready.message)).unwrap_or_default();
+        let message = condition::find(&status.conditions, READY).map_or_default(|ready| printable(&ready.message));
         if is_gone || followed.object.has_ended() {
             match status.step {
                 Some(Step::Succeeded) => say(&success(followed, &message)),

@@ -183,7 +183,7 @@ impl Work {
 
 async fn request(api: &mut Api, method: Method, path: &str, body: Option<Value>) -> Result<Value> {
     let creates = method == Method::POST;
-    let body = body.map(|body| body.to_string()).unwrap_or_default();
+    let body = body.map_or_default(|body| body.to_string());
     let (status, response) = timeout(REQUEST_TIMEOUT, api.ask(method, path, body.into())).await??;
     // An earlier attempt to create it may have succeeded without its response.
     let exists = creates && status == StatusCode::CONFLICT;

@@ -96,7 +96,7 @@ pub(crate) fn logged(cluster: &Cluster, hosts: &[String]) -> Result<String> {
     let told = hosts.iter().map(|host| {
         let log = fs::read(cluster.host_dir(host).join("server.log"))?;
         let last = log.rsplit(|byte| *byte == b'\n').find_map(|line| serde_json::from_slice::<Entry>(line).ok());
-        let ahead = last.map(|entry| entry.fields.ahead).unwrap_or_default();
+        let ahead = last.map_or_default(|entry| entry.fields.ahead);
         ensure!(ahead.abs() >= MOVED_MIN, "the clock of {host} did not move");
         Ok(format!("the clock of {host} showed {:.0}", Timestamp::now().checked_add(ahead)?))
     });

@@ -102,7 +102,7 @@ fn prefers(connections: &Connections, master: Ipv4Addr) -> bool {
 fn connections(process: &Process) -> Result<Connections> {
     let inode = |entry: fs::DirEntry| {
         let target = fs::read_link(entry.path()).ok()?;
-        Some(target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.to_owned())
+        Some(target.to_str()?.strip_circumfix("socket:[", ']')?.to_owned())
     };
     let sockets = fs::read_dir(format!("/proc/{}/fd", process.pid()))?.flatten().filter_map(inode).collect();
     Ok(count(&fs::read_to_string(format!("/proc/{}/net/tcp", process.pid()))?, &sockets))

@@ -74,7 +74,7 @@ fn header(report: &Report<'_>) -> String {
 fn checks(report: &Report<'_>) -> String {
     let measure = |measure: &Measure| {
         let class = if measure.is_exceeded() { "measure no" } else { "measure" };
-        let limit = measure.limit.map(|limit| format!("limit {limit}")).unwrap_or_default();
+        let limit = measure.limit.map_or_default(|limit| format!("limit {limit}"));
         format!("<span class=\"{class}\"><small>{}</small>{}<small>{limit}</small></span>", measure.name, measure.value)
     };
     let row = |check: &Judged| {
@@ -83,7 +83,7 @@ fn checks(report: &Report<'_>) -> String {
             Outcome::Failed(_) => "no",
             Outcome::Skipped => "",
         };
-        let why = check.outcome.failure().map(|why| format!("<small>{}</small>", escape(why))).unwrap_or_default();
+        let why = check.outcome.failure().map_or_default(|why| format!("<small>{}</small>", escape(why)));
         format!(
             "<tr><td class=\"w\"><span class=\"{class}\">{}</span></td><td>{}{why}</td><td class=\"w\">{}</td></tr>\n",
             word(&check.outcome),

@@ -20,7 +20,7 @@ pub(super) fn page(report: &Report<'_>) -> String {
     page.extend(checks.first().map(|_| "\n| check | result | measured |\n|---|---|---|\n"));
     for check in checks {
         let measures = check.measures.iter().map(|measure| {
-            let limit = measure.limit.map(|limit| format!(" (limit {limit})")).unwrap_or_default();
+            let limit = measure.limit.map_or_default(|limit| format!(" (limit {limit})"));
             format!("{} {}{limit}", measure.name, measure.value)
         });
         page.push_str(&row([check.name, word(&check.outcome).to_owned(), Vec::from_iter(measures).join("; ")]));

@@ -48,7 +48,7 @@ fn section(title: &str, lines: impl Iterator<Item = String>) -> Vec<String> {
 fn check_lines(check: &Judged) -> Vec<String> {
     let mut lines = vec![format!("  {:<8} {}", word(&check.outcome), check.name)];
     for measure in &check.measures {
-        let limit = measure.limit.map(|limit| format!("   limit {limit}")).unwrap_or_default();
+        let limit = measure.limit.map_or_default(|limit| format!("   limit {limit}"));
         let mark = if measure.is_exceeded() { ", exceeded" } else { "" };
         lines.push(format!("{:13}{:<19}{:>9}{limit}{mark}", "", measure.name, measure.value.to_string()));
     }

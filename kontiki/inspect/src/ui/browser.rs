@@ -25,7 +25,7 @@ impl Browser {
             variable("SUDO_UID").and_then(|id| id.to_str()?.parse().ok()).filter(|_| Uid::effective().is_root());
         let caller = caller.and_then(|id| User::from_uid(Uid::from_raw(id)).ok()?);
         let runtime = caller.as_ref().map(|user| PathBuf::from(format!("/run/user/{}", user.uid)));
-        let session = runtime.map(|dir| session(&dir)).unwrap_or_default();
+        let session = runtime.map_or_default(|dir| session(&dir));
         let has = |name: &str| variable(name).is_some() || session.iter().any(|(restored, _)| *restored == name);
         let has_display = ["DISPLAY", "WAYLAND_DISPLAY", "WSL_DISTRO_NAME"].into_iter().any(has);
         let program = variable("BROWSER").or_else(|| has_display.then(|| "xdg-open".into()))?;

@@ -61,7 +61,7 @@ pub(super) fn subresource(path: &str) -> Result<String, Failure> {
     };
     let is_proxy = |segment: &str| segment.eq_ignore_ascii_case("proxy");
     let is_legacy_proxy = rest.len() > 1 && is_proxy(rest[0]);
-    let rest = rest.strip_prefix(&["watch"]).unwrap_or(rest);
+    let rest = rest.trim_prefix(&["watch"]);
     let rest = if let ["namespaces", _, within @ ..] = rest { within } else { rest };
     let subresource = rest.get(2).copied().unwrap_or_default();
     if is_legacy_proxy || is_proxy(subresource) {

@@ -132,7 +132,7 @@ impl Known {
         if !replies.is_empty() {
             self.denied = reports().next().is_none();
             let newest = reports().max_by_key(|report| report.members.iter().filter_map(position).max());
-            self.members = newest.map(|report| report.members.clone()).unwrap_or_default();
+            self.members = newest.map_or_default(|report| report.members.clone());
         }
         self.reached.extend(fresh().map(|member| member.id.clone()));
         let describe = |member: &MemberReport| {

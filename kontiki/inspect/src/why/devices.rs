@@ -31,7 +31,7 @@ pub(super) fn with_unhealthy(finding: Finding, pod: &Pod) -> Finding {
     for container in pod.status.or_empty().container_statuses.or_empty() {
         let all = container.allocated_resources_status.or_empty().iter().flat_map(|it| it.resources.or_empty());
         for device in all.filter(|device| device.health.or_empty() == "Unhealthy") {
-            let message = device.message.as_ref().map(|message| format!(": {message}")).unwrap_or_default();
+            let message = device.message.as_ref().map_or_default(|message| format!(": {message}"));
             lines.push(format!("device {} of container {} is unhealthy{message}", device.resource_id, container.name));
         }
     }

@@ -113,7 +113,7 @@ fn proxy(world: &World, gateway: &Generic) -> Option<Finding> {
 
 fn backends(world: &World, it: &Subject, object: &Generic) -> Vec<Finding> {
     let route = json!({"metadata": {"namespace": it.namespace}, "spec": object.spec});
-    let references = serde_json::from_value(route).map(|route: Route| route.references()).unwrap_or_default();
+    let references = serde_json::from_value(route).map_or_default(|route: Route| route.references());
     let services: BTreeSet<_> = references.into_iter().filter(|to| to.kind == "Service").collect();
     let found = services.iter().take(CAUSES_MAX).map(|to| world.get(&Subject::new(&SERVICES, &to.namespace, &to.name)));
     let findings = found.filter_map(|found| Some(service::diagnose(world, found.typed::<Service>()?)));

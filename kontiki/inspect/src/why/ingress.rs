@@ -132,7 +132,7 @@ pub(super) fn diagnose(world: &World, object: &Ingress) -> Finding {
     causes.extend(backends.filter(|finding| !finding.is_healthy()));
     if is_built_in {
         causes.extend(warnings(world, &it, object, ingress));
-        let suffix = separate.map(|class| format!("-{}", name(&class.metadata))).unwrap_or_default();
+        let suffix = separate.map_or_default(|class| format!("-{}", name(&class.metadata)));
         let proxy = Subject::new(&SERVICES, "kube-system", &format!("kontiki-ingress{suffix}"));
         let proxy = world.get(&proxy).typed::<Service>().map(|service| super::service::diagnose(world, service));
         causes.extend(proxy.filter(|finding| !finding.is_healthy() && finding.cause != Cause::Unknown));

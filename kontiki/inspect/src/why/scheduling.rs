@@ -211,8 +211,7 @@ fn closed_nodes(world: &World, pod: &Pod) -> Vec<Finding> {
             );
         }
         let Taint { key, value, effect, .. } = taint?;
-        let value =
-            value.as_ref().filter(|value| !value.is_empty()).map(|value| format!("={value}")).unwrap_or_default();
+        let value = value.as_ref().filter(|value| !value.is_empty()).map_or_default(|value| format!("={value}"));
         let finding = Finding::new(&it, Cause::Taint, format!("has the taint {key}{value}:{effect}"));
         Some(finding.fix(match key.as_str() {
             // Without the taint, the controller would never initialise the node.

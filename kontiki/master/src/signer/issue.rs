@@ -140,7 +140,7 @@ fn check_names(service: &JoinService, view: &View, request: &Requested) -> Resul
     let own = request.common_name.strip_prefix(NODE_PREFIX);
     for given in &request.dns_names {
         let name = serving_names::canonical(given);
-        if !apimachinery::names::search_domain(name.strip_prefix("*.").unwrap_or(&name)).is_empty() {
+        if !apimachinery::names::search_domain(name.trim_prefix("*.")).is_empty() {
             return Err(Refusal::Invalid(format!("the subjectAltName {given:.256} is not a DNS name")));
         }
         if reserved.is_covered_by(&name) {

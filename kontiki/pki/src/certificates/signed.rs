@@ -108,7 +108,7 @@ impl Signed {
         let moment = |time: x509_parser::time::ASN1Time| Timestamp::from_second(time.timestamp());
         let validity = certificate.validity();
         let names = certificate.subject_alternative_name()?;
-        let names = names.map(|names| names.value.general_names.as_slice()).unwrap_or_default();
+        let names = names.map_or_default(|names| names.value.general_names.as_slice());
         let uri =
             |name: &GeneralName<'_>| if let GeneralName::URI(uri) = name { Some((*uri).to_owned()) } else { None };
         let uris: Vec<String> = names.iter().filter_map(uri).collect();

@@ -117,7 +117,7 @@ impl PodNetwork {
                 Some(Outcome::Lost) => Some(lost(peer, commands)),
                 None => peer.refused.clone(),
             };
-            let (via, warning) = peer.wireguard_path.clone().map(|path| (path.via, path.warning)).unwrap_or_default();
+            let (via, warning) = peer.wireguard_path.clone().map_or_default(|path| (path.via, path.warning));
             let (node, check) = (peer.node.clone(), problem.into());
             PeerCheck { node, address: peer.address, path: peer.path, via, warning, check }
         };

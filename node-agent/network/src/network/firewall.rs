@@ -266,7 +266,7 @@ impl Firewall {
             *seen = after;
         }
 
-        let before = before.map(|rules| rules.host_ports).unwrap_or_default();
+        let before = before.map_or_default(|rules| rules.host_ports);
         let changed = host_ports::changed_udp_ports(&before, &wanted.host_ports);
         for family in families().filter(|family| !changed.is_empty() && wanted.ranges.uses(*family)) {
             let own = own_addresses();

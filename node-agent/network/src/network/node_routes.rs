@@ -257,7 +257,7 @@ impl Follower {
             },
         };
         if let Some(Annotations { report, .. }) = &mut annotations {
-            let known = self.annotations.borrow().as_ref().map(|known| known.report.clone()).unwrap_or_default();
+            let known = self.annotations.borrow().as_ref().map_or_default(|known| known.report.clone());
             // It is not said before the rules are in place.
             report.enforced &= known.enforced || matches!(result, Some(Ok(_)));
             report.problem = report.problem.take().or_else(|| complaints.into_iter().next());

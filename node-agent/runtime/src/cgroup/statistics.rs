@@ -89,7 +89,7 @@ impl Cgroups {
     /// How many processes of a cgroup the kernel has killed for lack of memory.
     pub(crate) fn oom_kills(&self, group: &Path) -> u64 {
         let events = |(directory, version): (PathBuf, _)| read(&directory.join(super::memory::events_file(version)));
-        field(&self.controller("memory", group).map(events).unwrap_or_default(), "oom_kill")
+        field(&self.controller("memory", group).map_or_default(events), "oom_kill")
     }
 }
 

@@ -300,7 +300,7 @@ pub(super) fn excerpt(text: &str) -> String {
 
 /// The error with its causes, and without the URL, whose query may be a signature that grants access.
 fn describe(error: reqwest::Error) -> String {
-    let host = error.url().map(|url| format!(" to {}", url.authority())).unwrap_or_default();
+    let host = error.url().map_or_default(|url| format!(" to {}", url.authority()));
     let mut text = format!("request{host} failed");
     let error = error.without_url();
     let mut cause = Some(std::error::Error::source(&error).unwrap_or(&error));

@@ -71,7 +71,7 @@ fn split_port(authority: &str) -> (&str, &str) {
 fn glob(pattern: &str, label: &str) -> bool {
     let Some((first, others)) = pattern.split_once('*') else { return pattern == label };
     let (middle, last) = others.rsplit_once('*').unwrap_or(("", others));
-    let rest = label.strip_prefix(first).and_then(|rest| rest.strip_suffix(last));
+    let rest = label.strip_circumfix(first, last);
     rest.and_then(|rest| middle.split('*').try_fold(rest, |rest, part| Some(rest.split_once(part)?.1))).is_some()
 }
 

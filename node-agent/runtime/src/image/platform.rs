@@ -33,7 +33,7 @@ impl Platform {
     /// baseline need instructions that the CPU may lack.
     pub(super) fn rank(&self, own: &str) -> Option<usize> {
         let (architecture, variant) = (self.architecture.to_lowercase(), self.variant.to_lowercase());
-        let rank = match (own, architecture.as_str(), variant.strip_prefix('v').unwrap_or(&variant)) {
+        let rank = match (own, architecture.as_str(), variant.trim_prefix('v')) {
             ("amd64", "amd64" | "x86_64" | "x86-64", "" | "1") => 0,
             ("amd64", "386" | "i386", _) => 1,
             ("arm64", "arm64" | "aarch64", "" | "8" | "8.0") => 0,

@@ -92,7 +92,7 @@ fn identity(files: &[File]) -> io::Result<Digest> {
 fn copy(files: &[File], root: &Path) -> io::Result<u64> {
     let mut size = 0;
     for file in files {
-        let target = root.join(file.target.strip_prefix("/").unwrap_or(&file.target));
+        let target = root.join(file.target.trim_prefix("/"));
         fs::create_dir_all(target.parent().unwrap_or(root))?;
         size += io::copy(&mut fs::File::open(&file.source)?, &mut fs::File::create(&target)?)?;
         for path in target.ancestors().take_while(|path| path.starts_with(root)) {

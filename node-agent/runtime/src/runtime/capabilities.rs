@@ -81,7 +81,7 @@ pub(crate) fn names(set: u64) -> Vec<String> {
 
 fn parse(name: &str) -> Result<u64, Error> {
     let upper = name.to_ascii_uppercase();
-    let short = upper.strip_prefix("CAP_").unwrap_or(&upper);
+    let short = upper.trim_prefix("CAP_");
     if short == "ALL" {
         return Ok(ALL);
     }

@@ -116,7 +116,7 @@ impl Hook {
 /// A granted device replaces the one with its path.
 pub(super) fn add_granted(mut all: Vec<DeviceSetup>, granted: &[Device]) -> Vec<DeviceSetup> {
     for device in granted {
-        let path = device.path.strip_prefix("/dev").unwrap_or(&device.path).to_string_lossy().into_owned();
+        let path = device.path.trim_prefix("/dev").to_string_lossy().into_owned();
         all.retain(|other| other.path != path);
         let Device { block, major, minor, mode, user, group, .. } = *device;
         all.push(DeviceSetup { path, block, major, minor, mode, group, granted: true, user });

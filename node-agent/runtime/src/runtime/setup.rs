@@ -216,7 +216,7 @@ fn user(spec: &ContainerSpec, config: &ImageConfig) -> Result<UserSetup, Error> 
     let security = &spec.security;
     let name = security.run_as_user.map_or_else(|| config.user.clone(), |uid| uid.to_string());
     let is_out_of_range = |id: &&str| {
-        let digits = id.strip_prefix(['+', '-']).unwrap_or(id);
+        let digits = id.trim_prefix(['+', '-']);
         let is_number = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
         is_number && !id.parse::<i32>().is_ok_and(|id| id >= 0)
     };

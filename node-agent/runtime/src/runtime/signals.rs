@@ -18,7 +18,7 @@ pub fn stop_signal(of_pod: Option<&str>, of_image: Option<&str>) -> Result<i32, 
 
 fn number(name: &str) -> Option<i32> {
     let upper = name.to_ascii_uppercase();
-    let short = upper.strip_prefix("SIG").unwrap_or(&upper);
+    let short = upper.trim_prefix("SIG");
     let real_time = |base: i32, offset: &str| {
         let offset: i8 = if offset.is_empty() { 0 } else { offset.parse().ok()? };
         Some(base + i32::from(offset)).filter(|number| (RTMIN..=RTMAX).contains(number))

@@ -16,7 +16,7 @@ impl Runtime {
     /// The node's IDs of a container's processes. Those in gVisor have none.
     pub fn processes(&self, pod_uid: &str, container_id: &str) -> Vec<u32> {
         let pod = self.find(pod_uid).ok().filter(|pod| !pod.record.is_gvisor());
-        pod.map(|pod| self.inner.cgroups.processes(&pod.group.join(container_id))).unwrap_or_default()
+        pod.map_or_default(|pod| self.inner.cgroups.processes(&pod.group.join(container_id)))
     }
 
     /// The path of a container's cgroup, and how many of its processes the kernel has killed for lack of memory. The cgroup lasts

@@ -129,7 +129,7 @@ pub(crate) async fn pod_disk_usage(config: &Config, runtime: &Runtime, pod: &Pod
 }
 
 fn running_containers(runtime: &Runtime, pod: &Pod) -> Vec<ContainerStatus> {
-    let mut containers = runtime.pod(pod::uid(pod)).map(|sandbox| sandbox.containers).unwrap_or_default();
+    let mut containers = runtime.pod(pod::uid(pod)).map_or_default(|sandbox| sandbox.containers);
     containers.retain(|container| container.is_running());
     containers
 }

@@ -33,7 +33,7 @@ pub(crate) struct Cloud {
 impl Cloud {
     /// A second address counts only if it was given: a controller refuses a node with one that its cloud does not list.
     pub(crate) fn new(options: &Options, primary: IpAddr) -> Self {
-        let second = options.network.second_node_ip.map(|second| format!(",{second}")).unwrap_or_default();
+        let second = options.network.second_node_ip.map_or_default(|second| format!(",{second}"));
         let provided = options.cloud.is_external().then(|| format!("{primary}{second}"));
         Self { provided, provider_id: options.cloud.provider_id.clone() }
     }

@@ -18,7 +18,7 @@ impl Allowlist {
     pub(super) fn new(unsafe_ones: &[String]) -> Result<Self, String> {
         let unsafe_ones: Vec<String> = unsafe_ones.iter().map(|pattern| dotted(pattern)).collect();
         for pattern in &unsafe_ones {
-            let prefix = pattern.strip_suffix('*').unwrap_or(pattern);
+            let prefix = pattern.trim_suffix('*');
             if namespace(prefix).is_none() || prefix.contains('*') {
                 return Err(format!(
                     "--allowed-unsafe-sysctls: {pattern:?} is not known to be namespaced: name sysctls below \

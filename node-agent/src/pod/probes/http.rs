@@ -21,7 +21,7 @@ const BODY_MAX: usize = 512;
 pub(super) async fn get(action: &HTTPGetAction, endpoint: &Endpoint) -> Result<(u16, String), String> {
     let scheme = if action.scheme.as_deref() == Some("HTTPS") { "https" } else { "http" };
     let path = action.path.as_deref().unwrap_or_default();
-    let text = format!("{scheme}://{endpoint}/{}", path.strip_prefix('/').unwrap_or(path));
+    let text = format!("{scheme}://{endpoint}/{}", path.trim_prefix('/'));
     let mut url = Url::parse(&text).map_err(|error| format!("{text:?} is not a URL: {error}"))?;
     let headers = headers(action)?;
     let is_http2 = action.protocol.as_deref() == Some("HTTP2");

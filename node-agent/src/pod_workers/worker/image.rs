@@ -213,7 +213,7 @@ impl Worker {
             _ => ("Failed", chain(error)),
         };
         let archive = self.context.images.import_failure().filter(|_| event != "InspectFailed");
-        let archive = archive.map(|it| format!("; an archive on this node was not imported: {it}")).unwrap_or_default();
+        let archive = archive.map_or_default(|it| format!("; an archive on this node was not imported: {it}"));
         // The error's own text begins with "failed to pull image".
         let cause = if let Error::Pull { message: cause, .. } = error { cause } else { &message };
         let (cause, message) = (format!("{cause}{archive}"), format!("{message}{archive}"));

@@ -62,7 +62,7 @@ pub(super) fn volume_capability(spec: &VolumeSpec, driver: &Driver, fs_group: Op
     let mount = MountVolume {
         fs_type: fs_type(spec).to_owned(),
         flags: spec.mount_options().to_vec(),
-        group: group.map(|group| group.to_string()).unwrap_or_default(),
+        group: group.map_or_default(|group| group.to_string()),
     };
     let is_block = spec.is_block();
     VolumeCapability {

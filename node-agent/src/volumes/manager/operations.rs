@@ -72,7 +72,7 @@ impl Operations {
     }
 
     pub(super) fn targets(&self, staging: &str) -> Vec<String> {
-        self.records.borrow().get(staging).map(|it| it.publications.keys().cloned().collect()).unwrap_or_default()
+        self.records.borrow().get(staging).map_or_default(|it| it.publications.keys().cloned().collect())
     }
 
     /// The staging directories of the volumes that no pod has.
@@ -100,7 +100,7 @@ impl Operations {
     }
 
     pub(super) fn volume_name(&self, staging: &str) -> String {
-        self.records.borrow().get(staging).map(|record| record.spec.name.clone()).unwrap_or_default()
+        self.records.borrow().get(staging).map_or_default(|record| record.spec.name.clone())
     }
 
     pub(super) fn record(&self, staging: &str) -> Option<Record> {

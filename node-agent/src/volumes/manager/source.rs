@@ -201,7 +201,7 @@ pub(super) fn check_affinity(spec: &VolumeSpec, node: Option<&Node>) -> Result<(
     let Some(required) = spec.source.node_affinity.as_ref().and_then(|affinity| affinity.required.as_ref()) else {
         return Ok(());
     };
-    let metadata = node.map(|node| node.metadata.clone()).unwrap_or_default();
+    let metadata = node.map_or_default(|node| node.metadata.clone());
     let (node, labels) = (metadata.name.unwrap_or_default(), metadata.labels.unwrap_or_default());
     if required.node_selector_terms.iter().any(|term| matching::term_matches(term, &node, &labels)) {
         return Ok(());

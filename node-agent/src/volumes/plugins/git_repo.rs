@@ -110,7 +110,7 @@ fn directory(source: &GitRepoVolumeSource) -> Result<PathBuf, VolumeError> {
     let name = || {
         let repository = source.repository.trim_end_matches('/').trim_end_matches("/.git");
         let last = repository.rsplit('/').next().unwrap_or_default();
-        last.strip_suffix(".git").unwrap_or(last)
+        last.trim_suffix(".git")
     };
     let text = source.directory.as_deref().filter(|directory| !directory.is_empty()).unwrap_or_else(name);
     let path: PathBuf = Path::new(text).components().filter(|part| *part != Component::CurDir).collect();

@@ -94,7 +94,7 @@ impl Target {
     }
 
     fn lun_record(&self) -> PathBuf {
-        let portal = self.portals.first().map(Portal::text).unwrap_or_default();
+        let portal = self.portals.first().map_or_default(Portal::text);
         self.records.join(format!("lun {} {portal}", self.lun))
     }
 
@@ -130,8 +130,7 @@ impl Target {
         self.scsi_device()
             .filter(is_online)
             .and_then(|lun| fs::metadata(lun).ok())
-            .map(|it| it.ino().to_string())
-            .unwrap_or_default()
+            .map_or_default(|it| it.ino().to_string())
     }
 
     /// Whether the disk that was staged has been cut off by the fence. A session that only waits for its target keeps it.

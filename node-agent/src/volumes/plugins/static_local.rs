@@ -42,7 +42,7 @@ impl Plugin for StaticLocal {
 }
 
 fn path(spec: &VolumeSpec) -> PathBuf {
-    spec.source.local.as_ref().map(|local| PathBuf::from(&local.path)).unwrap_or_default()
+    spec.source.local.as_ref().map_or_default(|local| PathBuf::from(&local.path))
 }
 
 fn stage(spec: &VolumeSpec, staging: &Path) -> Result<(), VolumeError> {

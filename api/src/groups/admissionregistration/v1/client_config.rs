@@ -74,7 +74,7 @@ fn check_service(service: ServiceReference<'_>, path: &Path<'_>, errors: &mut Er
     let mut rest = text.chars();
     rest.next();
     let segments = rest.as_str();
-    for (index, segment) in segments.strip_suffix('/').unwrap_or(segments).split('/').enumerate() {
+    for (index, segment) in segments.trim_suffix('/').split('/').enumerate() {
         if segment.is_empty() {
             errors.invalid(&path, text, format!("segment[{index}] may not be empty"));
             continue;

@@ -137,7 +137,7 @@ fn field_ref_problems(reference: &str) -> Vec<String> {
         let (name, index) = step.strip_suffix(']').and_then(|step| step.split_once('[')).unwrap_or((step, "0"));
         names::c_identifier(name).is_empty() && index.bytes().all(|byte| byte.is_ascii_digit())
     };
-    let is_path = reference.strip_prefix('.').unwrap_or(reference).split('.').all(is_step);
+    let is_path = reference.trim_prefix('.').split('.').all(is_step);
     if is_path { Vec::new() } else { vec!["must be a path such as spec.validations[0].expression".to_owned()] }
 }
 

@@ -100,7 +100,7 @@ fn check_selector(
             None => {}
         }
         for (index, value) in values.iter().enumerate() {
-            let problems = value_rule.map(|rule| rule(value)).unwrap_or_default();
+            let problems = value_rule.map_or_default(|rule| rule(value));
             errors.invalid_each(&path.field("values").index(index), value, problems);
         }
     }

@@ -28,7 +28,7 @@ pub(crate) fn blocks(text: &str) -> Vec<Block<'_>> {
     let mut blocks = Vec::new();
     let mut lines = text.lines();
     while let Some(line) = lines.next() {
-        let Some(label) = line.trim_end().strip_prefix(BEGIN).and_then(|rest| rest.strip_suffix(DASHES)) else {
+        let Some(label) = line.trim_end().strip_circumfix(BEGIN, DASHES) else {
             continue;
         };
         let end = format!("-----END {label}-----");

@@ -173,7 +173,7 @@ fn check_dns(spec: PodSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
         errors.invalid(&searches_path, shown(), detail);
     }
     for (index, search) in searches.into_iter().enumerate().filter(|(_, search)| *search != ".") {
-        let domain = search.strip_suffix('.').unwrap_or(search);
+        let domain = search.trim_suffix('.');
         errors.check(&searches_path.index(index), domain, names::search_domain);
     }
     for (index, option) in config.options().iter().enumerate() {

@@ -204,7 +204,7 @@ fn row(service: &Object, now: Timestamp) -> Row {
         external(service).into(),
         ports(spec.ports()).into(),
         Row::age(service, now),
-        or_none(&selector.map(|selector| selector.to_string()).unwrap_or_default()),
+        or_none(&selector.map_or_default(|selector| selector.to_string())),
     ])
 }
 

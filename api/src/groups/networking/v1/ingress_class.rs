@@ -60,7 +60,7 @@ fn row(class: &Object, now: Timestamp) -> Row {
         || "<none>".to_owned(),
         |parameters| {
             let group = parameters.api_group();
-            let group = group.map(|group| format!(".{group}")).unwrap_or_default();
+            let group = group.map_or_default(|group| format!(".{group}"));
             format!("{}{group}/{}", parameters.kind(), parameters.name())
         },
     );

@@ -80,7 +80,7 @@ fn defaults(policy: &mut Struct) {
 
 fn row(policy: &Object, now: Timestamp) -> Row {
     let selector = NetworkPolicy::of(policy).spec().pod_selector().as_node().and_then(LabelSelector::from_object);
-    let selector = selector.map(|selector| selector.to_string()).unwrap_or_default();
+    let selector = selector.map_or_default(|selector| selector.to_string());
     Row::of([policy.name().into(), or_none(&selector), Row::age(policy, now)])
 }
 

@@ -174,7 +174,7 @@ fn url(text: &str) -> Result<(Place, Option<String>, String), String> {
     let invalid = || format!("{} is not a URL whose only variable is $host", quoted(text));
     let (scheme, rest) = text.split_once("://").ok_or_else(invalid)?;
     let (authority, target) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-    let target = checks::path_and_query(&format!("/{}", target.strip_prefix('/').unwrap_or(target)))?;
+    let target = checks::path_and_query(&format!("/{}", target.trim_prefix('/')))?;
     if target.contains('$') || !matches!(scheme, "http" | "https" | "$scheme") {
         return Err(invalid());
     }

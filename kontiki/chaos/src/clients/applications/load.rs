@@ -139,7 +139,7 @@ impl Load {
     }
 
     fn complaint(&self, log: &Log) -> String {
-        let from = self.from.as_ref().map(|worker| format!(" at {worker}")).unwrap_or_default();
+        let from = self.from.as_ref().map_or_default(|worker| format!(" at {worker}"));
         match &log.last_failure {
             Some((at, why)) if at.elapsed() < 2 * (STEADY + REQUEST_TIMEOUT) => {
                 format!("the {}{from} fails: {why}", self.way.name())

@@ -26,7 +26,7 @@ impl Request {
         ensure!(!url.contains(|it: char| it.is_whitespace() || it.is_control()), "http: write a space as %20");
         let rest = url.trim_start_matches("http://");
         let (host, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-        let path = path.strip_prefix('/').unwrap_or(path);
+        let path = path.trim_prefix('/');
         let has_port = host.rsplit(']').next().is_some_and(|end| end.contains(':'));
         let authority = if has_port { host.to_owned() } else { format!("{host}:80") };
 

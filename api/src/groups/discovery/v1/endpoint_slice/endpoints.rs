@@ -81,7 +81,7 @@ fn check_domain(name: &str, path: &Path<'_>, errors: &mut Errors) {
     if name.is_empty() {
         return errors.required(path, "");
     }
-    let name = name.strip_suffix('.').unwrap_or(name);
+    let name = name.trim_suffix('.');
     let problems = names::dns1123_subdomain(name);
     if !problems.is_empty() {
         return errors.invalid(path, name, problems.join(","));

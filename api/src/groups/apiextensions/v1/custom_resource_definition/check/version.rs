@@ -64,7 +64,7 @@ pub(super) fn check_parts(
     checker: &Checker,
     errors: &mut Errors,
 ) {
-    let schema = version.as_struct().map(|version| Version::new(version).schema()).unwrap_or_default();
+    let schema = version.as_struct().map_or_default(|version| Version::new(version).schema());
     if wanted(Part::Schema) && schema.is_object() {
         let at = path.field(schema_field);
         let has_status = version.subresources().status().is_set();
