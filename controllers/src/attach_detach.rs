@@ -40,12 +40,12 @@ pub static CONTROLLER: Controller = Controller {
     component: "attachdetach-controller",
     workers: 4,
     watches: &[
-        Watch { resource: Some(PODS), keys: watches::of_pod },
-        Watch { resource: Some(PERSISTENT_VOLUME_CLAIMS), keys: watches::of_claim },
-        Watch { resource: Some(PERSISTENT_VOLUMES), keys: watches::of_volume },
-        Watch { resource: Some(VOLUME_ATTACHMENTS), keys: watches::of_attachment },
-        Watch { resource: Some(NODES), keys: watches::of_node },
-        Watch { resource: Some(CSI_DRIVERS), keys: watches::of_driver },
+        Watch::of(PODS, watches::of_pod),
+        Watch::of(PERSISTENT_VOLUME_CLAIMS, watches::of_claim),
+        Watch::of(PERSISTENT_VOLUMES, watches::of_volume),
+        Watch::of(VOLUME_ATTACHMENTS, watches::of_attachment),
+        Watch::of(NODES, watches::of_node),
+        Watch::of(CSI_DRIVERS, watches::of_driver),
     ],
     reconcile: |context, item| match CsiVolume::parse(&item.key.name) {
         Some(volume) => View { places: view::places(context, &volume), name: &item.key.name, volume, context }.plan(),
@@ -155,29 +155,19 @@ impl View<'_> {
     fn follow(&self, plan: &mut Plan, place: &Place, node: &NodeState, attachment: &Attachment) {
         if !attachment.is_annotated {
             let patch = json!({"metadata": {"annotations": {ATTACHED_VOLUME: self.name}}});
-            plan.request(Action::Patch { resource: VOLUME_ATTACHMENTS, key: attachment.key(), subresource: "", patch });
+            plan.request(Action::patch(VOLUME_ATTACHMENTS, attachment.key(), patch));
         }
         let status = attachment.object.status.clone().unwrap_or_default();
         if self.volume.is_built_in() && !status.attached && !attachment.is_deleting() {
             let patch = json!({"status": {"attached": true}});
-            return plan.request(Action::Patch {
-                resource: VOLUME_ATTACHMENTS,
-                key: attachment.key(),
-                subresource: "status",
-                patch,
-            });
+            return plan.request(Action::patch_status(VOLUME_ATTACHMENTS, attachment.key(), patch));
         }
         let attached = status.attached && !attachment.is_deleting();
         if attached != node.lists(self.name) {
             if attached && attachment.is_annotated {
                 // Changes nothing, and ends the plan if the attachment is being detached by now.
                 let patch = at_revision(json!({}), attachment.object.metadata.resource_version.as_deref());
-                plan.request(Action::Patch {
-                    resource: VOLUME_ATTACHMENTS,
-                    key: attachment.key(),
-                    subresource: "",
-                    patch,
-                });
+                plan.request(Action::patch(VOLUME_ATTACHMENTS, attachment.key(), patch));
             }
             let mut request = PlannedRequest::from(self.list(node, attached));
             request.on_success = place.uses.first().filter(|_| attached).map(|used| {
@@ -245,7 +235,7 @@ impl View<'_> {
             Unstructured::edit(&mut patch).metadata().set_json(json!({"annotations": {RESTORED: null}}));
         }
         let patch = at_revision(patch, Some(&node.revision.to_string()));
-        Action::Patch { resource: NODES, key: node.key.clone(), subresource: "status", patch }
+        Action::patch_status(NODES, node.key.clone(), patch)
     }
 
     /// Pods of other namespaces are counted, not named.

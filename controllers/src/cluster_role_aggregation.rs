@@ -18,7 +18,7 @@ pub static CONTROLLER: Controller = Controller {
     name: "cluster_role_aggregation",
     component: "clusterrole-aggregation-controller",
     workers: 1,
-    watches: &[Watch { resource: Some(CLUSTER_ROLES), keys: of_any }],
+    watches: &[Watch::of(CLUSTER_ROLES, of_any)],
     reconcile: |context, item| gather(context, item).unwrap_or_default(),
 };
 
@@ -46,7 +46,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
     }
     if view.role.rules.clone().unwrap_or_default() != rules {
         let patch = json!({ "rules": rules });
-        plan.request(Action::Patch { resource: CLUSTER_ROLES, key: Key::new("", name), subresource: "", patch });
+        plan.request(Action::patch(CLUSTER_ROLES, Key::new("", name), patch));
     }
     plan
 }

@@ -41,8 +41,8 @@ pub static CONTROLLER: Controller = Controller {
     component: "cronjob-controller",
     workers: 2,
     watches: &[
-        Watch { resource: Some(CRON_JOBS), keys: itself },
-        Watch { resource: Some(JOBS), keys: |occurrence, wake| controller_of(occurrence, KIND, &CRON_JOBS, wake) },
+        Watch::of(CRON_JOBS, itself),
+        Watch::of(JOBS, |occurrence, wake| controller_of(occurrence, KIND, &CRON_JOBS, wake)),
     ],
     reconcile: |context, item| gather(context, item).unwrap_or_default(),
 };
@@ -132,7 +132,7 @@ fn status(view: &View<'_>, status: serde_json::Value, last_schedule: Option<Time
         None => json!({"status": status}),
     };
     let patch = meta::at_revision(patch, view.cron_job.metadata.resource_version.as_deref());
-    Action::Patch { resource: CRON_JOBS, key: owner(view.cron_job).key(), subresource: "status", patch }
+    Action::patch_status(CRON_JOBS, owner(view.cron_job).key(), patch)
 }
 
 fn seconds(time: Timestamp) -> String {

@@ -23,10 +23,7 @@ pub static CONTROLLER: Controller = Controller {
     name: "csr_cleaner",
     component: "certificatesigningrequest-cleaner-controller",
     workers: 1,
-    watches: &[
-        Watch { resource: Some(CERTIFICATE_SIGNING_REQUESTS), keys: itself },
-        Watch { resource: Some(POD_CERTIFICATE_REQUESTS), keys: itself },
-    ],
+    watches: &[Watch::of(CERTIFICATE_SIGNING_REQUESTS, itself), Watch::of(POD_CERTIFICATE_REQUESTS, itself)],
     reconcile: |context, item| gather(context, item).unwrap_or_default(),
 };
 

@@ -43,13 +43,10 @@ pub static CONTROLLER: Controller = Controller {
     component: "daemonset-controller",
     workers: 2,
     watches: &[
-        Watch { resource: Some(DAEMON_SETS), keys: itself },
-        Watch {
-            resource: Some(CONTROLLER_REVISIONS),
-            keys: |occurrence, wake| controller_of(occurrence, KIND, &DAEMON_SETS, wake),
-        },
-        Watch { resource: Some(NODES), keys: of_node },
-        Watch { resource: Some(PODS), keys: of_pod },
+        Watch::of(DAEMON_SETS, itself),
+        Watch::of(CONTROLLER_REVISIONS, |occurrence, wake| controller_of(occurrence, KIND, &DAEMON_SETS, wake)),
+        Watch::of(NODES, of_node),
+        Watch::of(PODS, of_pod),
     ],
     reconcile: |context, item| gather(context, item).unwrap_or_default(),
 };

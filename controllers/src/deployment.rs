@@ -35,11 +35,7 @@ pub static CONTROLLER: Controller = Controller {
     name: "deployment",
     component: "deployment-controller",
     workers: 4,
-    watches: &[
-        Watch { resource: Some(DEPLOYMENTS), keys: itself },
-        Watch { resource: Some(REPLICA_SETS), keys: of_replica_set },
-        Watch { resource: Some(PODS), keys: of_gone_pod },
-    ],
+    watches: &[Watch::of(DEPLOYMENTS, itself), Watch::of(REPLICA_SETS, of_replica_set), Watch::of(PODS, of_gone_pod)],
     reconcile: |context, item| gather(context, item).unwrap_or_default(),
 };
 
@@ -220,7 +216,7 @@ fn scale_to(view: &View<'_>, spec: &DeploymentSpec, replica_set: &ReplicaSet, si
 fn patch_replica_set(replica_set: &ReplicaSet, patch: serde_json::Value) -> Action {
     let metadata = &replica_set.metadata;
     let patch = meta::at_revision(patch, metadata.resource_version.as_deref());
-    Action::Patch { resource: REPLICA_SETS, key: key(metadata), subresource: "", patch }
+    Action::patch(REPLICA_SETS, key(metadata), patch)
 }
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {

@@ -35,10 +35,10 @@ pub static CONTROLLER: Controller = Controller {
     component: "device-taint-eviction-controller",
     workers: 1,
     watches: &[
-        Watch { resource: Some(RESOURCE_CLAIMS), keys: itself },
-        Watch { resource: Some(RESOURCE_SLICES), keys: of_slice },
-        Watch { resource: Some(DEVICE_TAINT_RULES), keys: of_rule },
-        Watch { resource: Some(PODS), keys: of_bound_pod },
+        Watch::of(RESOURCE_CLAIMS, itself),
+        Watch::of(RESOURCE_SLICES, of_slice),
+        Watch::of(DEVICE_TAINT_RULES, of_rule),
+        Watch::of(PODS, of_bound_pod),
     ],
     reconcile: |context, item| {
         let plan =
@@ -198,7 +198,7 @@ fn report(context: &Context<'_>, rule: &Key) -> Option<Plan> {
         last_transition_time: since.unwrap_or(Time(context.now)),
     });
     let patch = at_revision(json!({"status": {"conditions": conditions}}), found.metadata.resource_version.as_deref());
-    plan.request(Action::Patch { resource: DEVICE_TAINT_RULES, key: rule.clone(), subresource: "status", patch });
+    plan.request(Action::patch_status(DEVICE_TAINT_RULES, rule.clone(), patch));
     Some(plan)
 }
 

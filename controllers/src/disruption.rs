@@ -35,12 +35,12 @@ pub static CONTROLLER: Controller = Controller {
     component: "controllermanager",
     workers: 2,
     watches: &[
-        Watch { resource: Some(POD_DISRUPTION_BUDGETS), keys: itself },
-        Watch { resource: Some(PODS), keys: of_pod },
-        Watch { resource: Some(DEPLOYMENTS), keys: of_scale },
-        Watch { resource: Some(REPLICA_SETS), keys: of_scale },
-        Watch { resource: Some(REPLICATION_CONTROLLERS), keys: of_scale },
-        Watch { resource: Some(STATEFUL_SETS), keys: of_scale },
+        Watch::of(POD_DISRUPTION_BUDGETS, itself),
+        Watch::of(PODS, of_pod),
+        Watch::of(DEPLOYMENTS, of_scale),
+        Watch::of(REPLICA_SETS, of_scale),
+        Watch::of(REPLICATION_CONTROLLERS, of_scale),
+        Watch::of(STATEFUL_SETS, of_scale),
     ],
     reconcile: |context, item| gather(context, item).unwrap_or_default(),
 };

@@ -56,10 +56,10 @@ pub static CONTROLLER: Controller = Controller {
     component: "endpoint-slice-controller",
     workers: 4,
     watches: &[
-        Watch { resource: Some(SERVICES), keys: itself },
-        Watch { resource: Some(PODS), keys: pods::services_of },
-        Watch { resource: Some(ENDPOINT_SLICES), keys: of_slice },
-        Watch { resource: Some(NODES), keys: of_zone },
+        Watch::of(SERVICES, itself),
+        Watch::of(PODS, pods::services_of),
+        Watch::of(ENDPOINT_SLICES, of_slice),
+        Watch::of(NODES, of_zone),
     ],
     reconcile: |context, item| gather(context, item).unwrap_or_default(),
 };
@@ -141,7 +141,7 @@ fn write(metadata: &ObjectMeta, family: &str, slot: Slot<'_>, names: &mut Names)
     let endpoints = [existing, &slice].map(|slice| slice.endpoints.as_deref().unwrap_or_default());
     let patch = with_list(merge_diff(&before, &after), "endpoints", endpoints)?;
     let patch = meta::at_revision(patch, existing.metadata.resource_version.as_deref());
-    Some(Action::Patch { resource: ENDPOINT_SLICES, key: meta::key(&existing.metadata), subresource: "", patch }.into())
+    Some(Action::patch(ENDPOINT_SLICES, meta::key(&existing.metadata), patch).into())
 }
 
 /// The part of a slice that this controller decides on, without its endpoints.

@@ -35,11 +35,7 @@ pub static CONTROLLER: Controller = Controller {
     name: "endpoints",
     component: "endpoint-controller",
     workers: 2,
-    watches: &[
-        Watch { resource: Some(SERVICES), keys: itself },
-        Watch { resource: Some(PODS), keys: pods::services_of },
-        Watch { resource: Some(ENDPOINTS), keys: of_endpoints },
-    ],
+    watches: &[Watch::of(SERVICES, itself), Watch::of(PODS, pods::services_of), Watch::of(ENDPOINTS, of_endpoints)],
     reconcile: |context, item| gather(context, item).unwrap_or_default(),
 };
 
@@ -86,7 +82,7 @@ fn write(plan: &mut Plan, service: &Service, pods: &[Arc<Backend>], present: Opt
     let subsets = [present, &wanted].map(|endpoints| endpoints.subsets.as_deref().unwrap_or_default());
     if let Some(patch) = with_list(merge_diff(&kept(present), &kept(&wanted)), "subsets", subsets) {
         let patch = meta::at_revision(patch, present.metadata.resource_version.as_deref());
-        plan.request(Action::Patch { resource: ENDPOINTS, key: meta::key(&present.metadata), subresource: "", patch });
+        plan.request(Action::patch(ENDPOINTS, meta::key(&present.metadata), patch));
     }
 }
 

@@ -16,10 +16,7 @@ pub static CONTROLLER: Controller = Controller {
     name: "ephemeral_volume",
     component: "ephemeral_volume",
     workers: 4,
-    watches: &[
-        Watch { resource: Some(PODS), keys: of_new_pod },
-        Watch { resource: Some(PERSISTENT_VOLUME_CLAIMS), keys: of_deleted_claim },
-    ],
+    watches: &[Watch::of(PODS, of_new_pod), Watch::of(PERSISTENT_VOLUME_CLAIMS, of_deleted_claim)],
     reconcile: |context, item| reconcile(context, item).unwrap_or_default(),
 };
 

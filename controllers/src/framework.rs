@@ -40,6 +40,13 @@ pub struct Watch {
     pub keys: Touched,
 }
 
+impl Watch {
+    /// A watch of one resource.
+    pub(crate) const fn of(resource: Resource, keys: Touched) -> Self {
+        Self { resource: Some(resource), keys }
+    }
+}
+
 /// Names the keys that a change touches.
 pub type Touched = fn(&Occurrence<'_>, &mut dyn FnMut(Item));
 

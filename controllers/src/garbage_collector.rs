@@ -220,7 +220,7 @@ fn owners_patch<'a>(resource: &Resource, object: &Cached, owners: impl Iterator<
 fn conditional(resource: &Resource, object: &Cached, patch: Value) -> Action {
     let revision = object.object.revision().to_string();
     let patch = meta::at_revision(patch, Some(&revision));
-    Action::Patch { resource: resource.clone(), key: Key::of(&object.object), subresource: "", patch }
+    Action::patch(resource.clone(), Key::of(&object.object), patch)
 }
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {

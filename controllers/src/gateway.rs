@@ -63,17 +63,17 @@ pub static CONTROLLER: Controller = Controller {
     workers: 4,
     watches: &[
         Watch { resource: None, keys: of_gateway_api },
-        Watch { resource: Some(CUSTOM_RESOURCE_DEFINITIONS), keys: of_definition },
-        Watch { resource: Some(NAMESPACES), keys: of_namespace },
-        Watch { resource: Some(NODES), keys: of_node },
-        Watch { resource: Some(SERVICES), keys: of_referenced },
-        Watch { resource: Some(ENDPOINT_SLICES), keys: of_referenced },
-        Watch { resource: Some(SECRETS), keys: of_referenced },
-        Watch { resource: Some(CONFIG_MAPS), keys: of_config_map },
-        Watch { resource: Some(DEPLOYMENTS), keys: of_owned },
-        Watch { resource: Some(SERVICE_ACCOUNTS), keys: of_owned },
-        Watch { resource: Some(ROLES), keys: of_owned },
-        Watch { resource: Some(ROLE_BINDINGS), keys: of_owned },
+        Watch::of(CUSTOM_RESOURCE_DEFINITIONS, of_definition),
+        Watch::of(NAMESPACES, of_namespace),
+        Watch::of(NODES, of_node),
+        Watch::of(SERVICES, of_referenced),
+        Watch::of(ENDPOINT_SLICES, of_referenced),
+        Watch::of(SECRETS, of_referenced),
+        Watch::of(CONFIG_MAPS, of_config_map),
+        Watch::of(DEPLOYMENTS, of_owned),
+        Watch::of(SERVICE_ACCOUNTS, of_owned),
+        Watch::of(ROLES, of_owned),
+        Watch::of(ROLE_BINDINGS, of_owned),
     ],
     reconcile,
 };
@@ -287,7 +287,7 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Plan {
 fn status_patch(resource: &Resource, metadata: &Metadata, status: &Value) -> PlannedRequest {
     let patch = at_revision(json!({"status": status}), metadata.resource_version.as_deref());
     let key = Key::new(metadata.namespace.as_str(), metadata.name.as_str());
-    Action::Patch { resource: resource.clone(), key, subresource: "status", patch }.into()
+    Action::patch_status(resource.clone(), key, patch).into()
 }
 
 fn reconcile_class(caches: &Caches, key: &Key, now: &str) -> Option<Plan> {

@@ -57,18 +57,18 @@ pub static CONTROLLER: Controller = Controller {
     workers: 1,
     watches: &[
         Watch { resource: None, keys: of_discovered },
-        Watch { resource: Some(CUSTOM_RESOURCE_DEFINITIONS), keys: of_definition },
-        Watch { resource: Some(NAMESPACES), keys: of_namespace },
-        Watch { resource: Some(SECRETS), keys: of_secret },
+        Watch::of(CUSTOM_RESOURCE_DEFINITIONS, of_definition),
+        Watch::of(NAMESPACES, of_namespace),
+        Watch::of(SECRETS, of_secret),
         // Only so that their cache is filled before a chart is refused for lack of one.
-        Watch { resource: Some(CONFIG_MAPS), keys: |_, _| {} },
+        Watch::of(CONFIG_MAPS, |_, _| {}),
         // The same, before a Job is placed.
-        Watch { resource: Some(NODES), keys: |_, _| {} },
-        Watch { resource: Some(ENDPOINT_SLICES), keys: |_, _| {} },
-        Watch { resource: Some(JOBS), keys: of_part },
-        Watch { resource: Some(PODS), keys: of_part },
-        Watch { resource: Some(SERVICE_ACCOUNTS), keys: of_part },
-        Watch { resource: Some(ROLE_BINDINGS), keys: of_part },
+        Watch::of(NODES, |_, _| {}),
+        Watch::of(ENDPOINT_SLICES, |_, _| {}),
+        Watch::of(JOBS, of_part),
+        Watch::of(PODS, of_part),
+        Watch::of(SERVICE_ACCOUNTS, of_part),
+        Watch::of(ROLE_BINDINGS, of_part),
     ],
     reconcile,
 };
@@ -154,7 +154,7 @@ impl Chart {
         let annotations = json!({MANAGED_BY: manager, RELEASE: release, retries::ANNOTATION: null});
         let metadata = json!({"finalizers": finalizers, "annotations": annotations});
         let patch = at_revision(json!({"metadata": metadata}), self.metadata.resource_version.as_deref());
-        Action::Patch { resource: CHARTS, key: self.key(), subresource: "", patch }.into()
+        Action::patch(CHARTS, self.key(), patch).into()
     }
 }
 

@@ -56,19 +56,19 @@ pub static CONTROLLER: Controller = Controller {
     component: "ingress-controller",
     workers: 4,
     watches: &[
-        Watch { resource: Some(INGRESSES), keys: of_ingress },
-        Watch { resource: Some(INGRESS_CLASSES), keys: of_class },
-        Watch { resource: Some(HOST_CLAIMS), keys: of_claim },
-        Watch { resource: Some(NAMESPACES), keys: of_namespace },
-        Watch { resource: Some(NODES), keys: of_node },
-        Watch { resource: Some(SERVICES), keys: of_referenced },
-        Watch { resource: Some(ENDPOINT_SLICES), keys: of_referenced },
-        Watch { resource: Some(SECRETS), keys: of_referenced },
-        Watch { resource: Some(CONFIG_MAPS), keys: of_own },
-        Watch { resource: Some(DEPLOYMENTS), keys: of_own },
-        Watch { resource: Some(SERVICE_ACCOUNTS), keys: of_own },
-        Watch { resource: Some(ROLES), keys: of_own },
-        Watch { resource: Some(ROLE_BINDINGS), keys: of_own },
+        Watch::of(INGRESSES, of_ingress),
+        Watch::of(INGRESS_CLASSES, of_class),
+        Watch::of(HOST_CLAIMS, of_claim),
+        Watch::of(NAMESPACES, of_namespace),
+        Watch::of(NODES, of_node),
+        Watch::of(SERVICES, of_referenced),
+        Watch::of(ENDPOINT_SLICES, of_referenced),
+        Watch::of(SECRETS, of_referenced),
+        Watch::of(CONFIG_MAPS, of_own),
+        Watch::of(DEPLOYMENTS, of_own),
+        Watch::of(SERVICE_ACCOUNTS, of_own),
+        Watch::of(ROLES, of_own),
+        Watch::of(ROLE_BINDINGS, of_own),
     ],
     reconcile,
 };
@@ -280,12 +280,7 @@ fn report(plan: &mut Plan, context: &Context<'_>, proxy: &Proxy<'_>, warnings: &
     let new = hashes.join(" ");
     if new != old {
         let patch = json!({"metadata": {"annotations": {REPORTED: new}}});
-        plan.request(Action::Patch {
-            resource: SECRETS,
-            key: proxy.secret_key(Kind::Routes, 0),
-            subresource: "",
-            patch,
-        });
+        plan.request(Action::patch(SECRETS, proxy.secret_key(Kind::Routes, 0), patch));
     }
     if !warnings.is_empty() {
         plan.wake(Duration::from_secs(REPORT_PERIOD_SECONDS - seconds % REPORT_PERIOD_SECONDS));
@@ -321,7 +316,7 @@ fn reconcile_status(caches: &Caches, classes: &Classes, key: &Key) -> Option<Pla
     if present.to_json() != wanted && !(wanted.is_null() && present.is_empty()) {
         let patch = json!({"status": {"loadBalancer": {"ingress": wanted}}});
         let patch = at_revision(patch, ingress.metadata.resource_version.as_deref());
-        plan.request(Action::Patch { resource: INGRESSES, key: key.clone(), subresource: "status", patch });
+        plan.request(Action::patch_status(INGRESSES, key.clone(), patch));
     }
     Some(plan)
 }

@@ -48,10 +48,10 @@ pub static CONTROLLER: Controller = Controller {
     component: "job-controller",
     workers: 4,
     watches: &[
-        Watch { resource: Some(JOBS), keys: itself },
-        Watch { resource: Some(JOBS), keys: orphans::of_gone_job },
-        Watch { resource: Some(PODS), keys: of_pod },
-        Watch { resource: Some(PODS), keys: orphans::of_pod },
+        Watch::of(JOBS, itself),
+        Watch::of(JOBS, orphans::of_gone_job),
+        Watch::of(PODS, of_pod),
+        Watch::of(PODS, orphans::of_pod),
     ],
     reconcile: |context, item| {
         let plan = if item.resource == PODS { orphans::gather(context, item) } else { gather(context, item) };

@@ -41,11 +41,7 @@ pub static CONTROLLER: Controller = Controller {
     name: "load_balancer",
     component: "service-controller",
     workers: 1,
-    watches: &[
-        Watch { resource: Some(SERVICES), keys: of_service },
-        Watch { resource: Some(NODES), keys: of_node },
-        Watch { resource: Some(ENDPOINT_SLICES), keys: of_slice },
-    ],
+    watches: &[Watch::of(SERVICES, of_service), Watch::of(NODES, of_node), Watch::of(ENDPOINT_SLICES, of_slice)],
     reconcile: |context, _| reconcile(context),
 };
 
@@ -179,7 +175,7 @@ fn write_status(service: &Service, ingress: &[LoadBalancerIngress], own: Vec<Val
         (Some(ingress).filter(|it| !it.is_empty()), Some(conditions).filter(|it| !it.is_empty()));
     let patch = json!({"status": {"loadBalancer": {"ingress": ingress}, "conditions": conditions}});
     let patch = meta::at_revision(patch, service.metadata.resource_version.as_deref());
-    Action::Patch { resource: SERVICES, key: key(service), subresource: "status", patch }
+    Action::patch_status(SERVICES, key(service), patch)
 }
 
 fn wake_all(wake: &mut dyn FnMut(Item)) {

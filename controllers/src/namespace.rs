@@ -31,7 +31,7 @@ pub static CONTROLLER: Controller = Controller {
     name: "namespace",
     component: "namespace-controller",
     workers: 2,
-    watches: &[Watch { resource: Some(NAMESPACES), keys: itself }, Watch { resource: None, keys: of_gone_content }],
+    watches: &[Watch::of(NAMESPACES, itself), Watch { resource: None, keys: of_gone_content }],
     reconcile: |context, item| gather(context, item).unwrap_or_default(),
 };
 
@@ -166,12 +166,7 @@ fn report(plan: &mut Plan, view: &View<'_>, name: &str, findings: Findings) {
     }
     if let Some(patch) = merge_diff(&before, &to_json(&status)) {
         let key = Key::new("", name);
-        plan.request(Action::Patch {
-            resource: NAMESPACES,
-            key,
-            subresource: "status",
-            patch: json!({"status": patch}),
-        });
+        plan.request(Action::patch_status(NAMESPACES, key, json!({"status": patch})));
     }
 }
 

@@ -18,7 +18,7 @@ pub static CONTROLLER: Controller = Controller {
     name: "node_ipam",
     component: "cidrAllocator",
     workers: 1,
-    watches: &[Watch { resource: Some(NODES), keys: itself }],
+    watches: &[Watch::of(NODES, itself)],
     reconcile: |context, item| gather(context, item).unwrap_or_default(),
 };
 
@@ -50,7 +50,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
     let values: Vec<String> = parts.iter().map(Cidr::to_string).collect();
     let key = Key::new("", view.node.metadata.name.clone().unwrap_or_default());
     let patch = json!({"spec": {"podCIDR": values.first(), "podCIDRs": values}});
-    plan.request(Action::Patch { resource: NODES, key, subresource: "", patch });
+    plan.request(Action::patch(NODES, key, patch));
     plan
 }
 

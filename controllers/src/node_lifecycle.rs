@@ -49,10 +49,10 @@ pub static CONTROLLER: Controller = Controller {
     component: "node-controller",
     workers: 4,
     watches: &[
-        Watch { resource: Some(NODES), keys: itself },
-        Watch { resource: Some(NODES), keys: all_nodes },
-        Watch { resource: Some(LEASES), keys: of_lease },
-        Watch { resource: Some(PODS), keys: of_pod },
+        Watch::of(NODES, itself),
+        Watch::of(NODES, all_nodes),
+        Watch::of(LEASES, of_lease),
+        Watch::of(PODS, of_pod),
     ],
     reconcile: |context, item| match &*item.key.name {
         ALL_NODES if !context.caches.has_disrupted_node() => Plan::default(),

@@ -32,10 +32,10 @@ pub static CONTROLLER: Controller = Controller {
     component: "persistentvolume-controller",
     workers: 16,
     watches: &[
-        Watch { resource: Some(PERSISTENT_VOLUME_CLAIMS), keys: of_claim },
-        Watch { resource: Some(PERSISTENT_VOLUMES), keys: of_volume },
-        Watch { resource: Some(STORAGE_CLASSES), keys: of_class },
-        Watch { resource: Some(PODS), keys: recycler::of_pod },
+        Watch::of(PERSISTENT_VOLUME_CLAIMS, of_claim),
+        Watch::of(PERSISTENT_VOLUMES, of_volume),
+        Watch::of(STORAGE_CLASSES, of_class),
+        Watch::of(PODS, recycler::of_pod),
     ],
     reconcile: |context, item| {
         let plan = match &item.resource {

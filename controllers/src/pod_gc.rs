@@ -37,7 +37,7 @@ pub static CONTROLLER: Controller = Controller {
     name: "pod_gc",
     component: "pod-garbage-collector",
     workers: 2,
-    watches: &[Watch { resource: Some(PODS), keys: scheduled }, Watch { resource: Some(NODES), keys: of_node }],
+    watches: &[Watch::of(PODS, scheduled), Watch::of(NODES, of_node)],
     reconcile: |context, item| gather(context, item).unwrap_or_default(),
 };
 

@@ -42,10 +42,10 @@ pub static CONTROLLER: Controller = Controller {
     component: "ingress-controller",
     workers: 2,
     watches: &[
-        Watch { resource: Some(DEPLOYMENTS), keys: of_namesake },
-        Watch { resource: Some(DAEMON_SETS), keys: of_namesake },
-        Watch { resource: Some(SERVICES), keys: of_namesake },
-        Watch { resource: Some(NODES), keys: of_node },
+        Watch::of(DEPLOYMENTS, of_namesake),
+        Watch::of(DAEMON_SETS, of_namesake),
+        Watch::of(SERVICES, of_namesake),
+        Watch::of(NODES, of_node),
     ],
     reconcile: |context, item| reconcile(context.caches, &item.key).unwrap_or_default(),
 };
@@ -190,7 +190,7 @@ fn write(key: &Key, mut wanted: Value, present: Option<&Cached>) -> Option<Actio
     DaemonSet::edit(&mut wanted).metadata().annotations().insert(GENERATION, next.to_string());
     let template = template.unwrap_or_else(|| json!({}));
     let patch = json!({"metadata": view::metadata(&wanted).to_json(), "spec": {"template": template}});
-    Some(Action::Patch { resource: DAEMON_SETS, key: key.clone(), subresource: "", patch })
+    Some(Action::patch(DAEMON_SETS, key.clone(), patch))
 }
 
 #[cfg(test)]

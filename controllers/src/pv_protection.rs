@@ -12,7 +12,7 @@ pub static CONTROLLER: Controller = Controller {
     name: "pv_protection",
     component: "pv-protection-controller",
     workers: 1,
-    watches: &[Watch { resource: Some(PERSISTENT_VOLUMES), keys: itself }],
+    watches: &[Watch::of(PERSISTENT_VOLUMES, itself)],
     reconcile: |context, item| protect(&PROTECTION, context, item),
 };
 

@@ -19,9 +19,9 @@ pub static CONTROLLER: Controller = Controller {
     component: "pvc-protection-controller",
     workers: 2,
     watches: &[
-        Watch { resource: Some(PERSISTENT_VOLUME_CLAIMS), keys: itself },
-        Watch { resource: Some(PODS), keys: of_going_pod },
-        Watch { resource: Some(PODS), keys: unused::of_pod },
+        Watch::of(PERSISTENT_VOLUME_CLAIMS, itself),
+        Watch::of(PODS, of_going_pod),
+        Watch::of(PODS, unused::of_pod),
     ],
     reconcile: |context, item| {
         let mut plan = protect(&PROTECTION, context, item);

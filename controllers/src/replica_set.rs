@@ -37,10 +37,7 @@ pub static CONTROLLER: Controller = Controller {
     name: "replica_set",
     component: "replicaset-controller",
     workers: 4,
-    watches: &[
-        Watch { resource: Some(REPLICA_SETS), keys: itself },
-        Watch { resource: Some(PODS), keys: |change, wake| of_pod(&REPLICA_SET, change, wake) },
-    ],
+    watches: &[Watch::of(REPLICA_SETS, itself), Watch::of(PODS, |change, wake| of_pod(&REPLICA_SET, change, wake))],
     reconcile: |context, item| gather(&REPLICA_SET, context, item).unwrap_or_default(),
 };
 
@@ -121,7 +118,7 @@ pub(crate) fn owners_patch(pod: &PodView<'_>, owners: Vec<serde_json::Value>) ->
     let patch = json!({"metadata": {"ownerReferences": owners, "uid": pod.object.header().uid}});
     let revision = pod.object.revision().to_string();
     let patch = meta::at_revision(patch, Some(&revision));
-    Action::Patch { resource: PODS, key: Key::of(pod.object), subresource: "", patch }
+    Action::patch(PODS, Key::of(pod.object), patch)
 }
 
 /// Creates what is missing, deletes what is too much.

@@ -16,10 +16,7 @@ pub static CONTROLLER: Controller = Controller {
     name: "replication_controller",
     component: "replication-controller",
     workers: 2,
-    watches: &[
-        Watch { resource: Some(REPLICATION_CONTROLLERS), keys: itself },
-        Watch { resource: Some(PODS), keys: |change, wake| of_pod(&KIND, change, wake) },
-    ],
+    watches: &[Watch::of(REPLICATION_CONTROLLERS, itself), Watch::of(PODS, |change, wake| of_pod(&KIND, change, wake))],
     reconcile: |context, item| gather(&KIND, context, item).unwrap_or_default(),
 };
 

@@ -26,9 +26,9 @@ pub static CONTROLLER: Controller = Controller {
     component: "resource_claim",
     workers: 2,
     watches: &[
-        Watch { resource: Some(PODS), keys: of_pod },
-        Watch { resource: Some(RESOURCE_CLAIMS), keys: of_claim },
-        Watch { resource: Some(RESOURCE_CLAIM_TEMPLATES), keys: of_template },
+        Watch::of(PODS, of_pod),
+        Watch::of(RESOURCE_CLAIMS, of_claim),
+        Watch::of(RESOURCE_CLAIM_TEMPLATES, of_template),
     ],
     reconcile: |context, item| {
         let plan =

@@ -26,10 +26,7 @@ pub static CONTROLLER: Controller = Controller {
     name: "root_ca_publisher",
     component: "root-ca-certificate-publisher",
     workers: 1,
-    watches: &[
-        Watch { resource: Some(NAMESPACES), keys: itself },
-        Watch { resource: Some(CONFIG_MAPS), keys: of_config_map },
-    ],
+    watches: &[Watch::of(NAMESPACES, itself), Watch::of(CONFIG_MAPS, of_config_map)],
     reconcile: |context, item| gather(context, item).unwrap_or_default(),
 };
 
@@ -69,7 +66,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
         Some(present) if present.data.as_ref() != Some(&data) => {
             let patch = json!({"data": data});
             let key = Key::new(namespace, NAME);
-            plan.request(Action::Patch { resource: CONFIG_MAPS, key, subresource: "", patch });
+            plan.request(Action::patch(CONFIG_MAPS, key, patch));
         }
         Some(_) => {}
     }

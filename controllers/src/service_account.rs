@@ -17,10 +17,7 @@ pub static CONTROLLER: Controller = Controller {
     name: "service_account",
     component: "serviceaccount-controller",
     workers: 1,
-    watches: &[
-        Watch { resource: Some(NAMESPACES), keys: itself },
-        Watch { resource: Some(SERVICE_ACCOUNTS), keys: of_deleted },
-    ],
+    watches: &[Watch::of(NAMESPACES, itself), Watch::of(SERVICE_ACCOUNTS, of_deleted)],
     reconcile: |context, item| gather(context, item).unwrap_or_default(),
 };
 

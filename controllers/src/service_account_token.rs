@@ -26,10 +26,7 @@ pub static CONTROLLER: Controller = Controller {
     name: "service_account_token",
     component: "serviceaccount-token-controller",
     workers: 2,
-    watches: &[
-        Watch { resource: Some(SECRETS), keys: of_secret },
-        Watch { resource: Some(SERVICE_ACCOUNTS), keys: of_account },
-    ],
+    watches: &[Watch::of(SECRETS, of_secret), Watch::of(SERVICE_ACCOUNTS, of_account)],
     reconcile: |context, item| gather(context, item).unwrap_or_default(),
 };
 
@@ -85,7 +82,7 @@ fn complete(view: &View<'_>, account: &ServiceAccount, item: &Item) -> Option<Ac
     }
     let patch = json!({ "data": missing, "metadata": { "annotations": { ACCOUNT_UID: account.metadata.uid } } });
     let patch = at_revision(patch, secret.metadata.resource_version.as_deref());
-    Some(Action::Patch { resource: SECRETS, key: item.key.clone(), subresource: "", patch })
+    Some(Action::patch(SECRETS, item.key.clone(), patch))
 }
 
 /// Strikes a secret that is gone out of the accounts that name it.
@@ -97,7 +94,7 @@ fn forget(accounts: &[ServiceAccount], secret: &Key) -> Plan {
         let rest: Vec<&ObjectReference> = named.iter().filter(|reference| !is_it(reference)).collect();
         let patch = at_revision(json!({ "secrets": rest }), account.metadata.resource_version.as_deref());
         let key = Key::new(secret.namespace.clone(), account.metadata.name.as_deref()?);
-        Some(PlannedRequest::from(Action::Patch { resource: SERVICE_ACCOUNTS, key, subresource: "", patch }))
+        Some(PlannedRequest::from(Action::patch(SERVICE_ACCOUNTS, key, patch)))
     };
     let patches: Vec<PlannedRequest> = accounts.iter().filter_map(strike).collect();
     if !patches.is_empty() {

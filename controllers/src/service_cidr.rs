@@ -28,9 +28,9 @@ pub static CONTROLLER: Controller = Controller {
     component: "service-cidr-controller",
     workers: 1,
     watches: &[
-        Watch { resource: Some(SERVICE_CIDRS), keys: itself },
-        Watch { resource: Some(SERVICE_CIDRS), keys: terminating },
-        Watch { resource: Some(SERVICES), keys: terminating },
+        Watch::of(SERVICE_CIDRS, itself),
+        Watch::of(SERVICE_CIDRS, terminating),
+        Watch::of(SERVICES, terminating),
     ],
     reconcile: |context, item| reconcile(context, item).unwrap_or_default(),
 };

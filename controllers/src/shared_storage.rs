@@ -38,12 +38,12 @@ pub static CONTROLLER: Controller = Controller {
     component: DRIVER,
     workers: 4,
     watches: &[
-        Watch { resource: Some(PERSISTENT_VOLUME_CLAIMS), keys: of_claim },
-        Watch { resource: Some(PERSISTENT_VOLUMES), keys: of_volume },
+        Watch::of(PERSISTENT_VOLUME_CLAIMS, of_claim),
+        Watch::of(PERSISTENT_VOLUMES, of_volume),
         // A class names the Secret with its key, so that cache must be listed first.
-        Watch { resource: Some(SECRETS), keys: |_, _| {} },
-        Watch { resource: Some(NODE_STORAGES), keys: of_tasks },
-        Watch { resource: Some(NODES), keys: of_node },
+        Watch::of(SECRETS, |_, _| {}),
+        Watch::of(NODE_STORAGES, of_tasks),
+        Watch::of(NODES, of_node),
     ],
     reconcile: |context, item| reconcile(context, &item.key.name),
 };

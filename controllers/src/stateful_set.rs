@@ -47,10 +47,10 @@ pub static CONTROLLER: Controller = Controller {
     component: "statefulset-controller",
     workers: 4,
     watches: &[
-        Watch { resource: Some(STATEFUL_SETS), keys: itself },
-        Watch { resource: Some(PODS), keys: of_pod },
-        Watch { resource: Some(CONTROLLER_REVISIONS), keys: of_revision },
-        Watch { resource: Some(PERSISTENT_VOLUME_CLAIMS), keys: of_gone_claim },
+        Watch::of(STATEFUL_SETS, itself),
+        Watch::of(PODS, of_pod),
+        Watch::of(CONTROLLER_REVISIONS, of_revision),
+        Watch::of(PERSISTENT_VOLUME_CLAIMS, of_gone_claim),
     ],
     reconcile: |context, item| gather(context, item).unwrap_or_default(),
 };

@@ -16,7 +16,7 @@ pub static CONTROLLER: Controller = Controller {
     name: "ttl_after_finished",
     component: "ttl-after-finished-controller",
     workers: 2,
-    watches: &[Watch { resource: Some(JOBS), keys: itself }],
+    watches: &[Watch::of(JOBS, itself)],
     reconcile: |context, item| gather(context, item).unwrap_or_default(),
 };
 

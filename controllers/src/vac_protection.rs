@@ -15,9 +15,9 @@ pub static CONTROLLER: Controller = Controller {
     component: "vac-protection-controller",
     workers: 1,
     watches: &[
-        Watch { resource: Some(VOLUME_ATTRIBUTES_CLASSES), keys: itself },
-        Watch { resource: Some(PERSISTENT_VOLUME_CLAIMS), keys: of_user },
-        Watch { resource: Some(PERSISTENT_VOLUMES), keys: of_user },
+        Watch::of(VOLUME_ATTRIBUTES_CLASSES, itself),
+        Watch::of(PERSISTENT_VOLUME_CLAIMS, of_user),
+        Watch::of(PERSISTENT_VOLUMES, of_user),
     ],
     reconcile: |context, item| protect(&PROTECTION, context, item),
 };

@@ -58,7 +58,7 @@ pub(super) fn settle<'a>(plan: &mut Plan, view: &View<'a>, mut all: Vec<&'a Revi
         let patch = json!({"revision": newest + 1});
         let patch = meta::at_revision(patch, Some(&present.object.revision().to_string()));
         let key = Key::of(present.object);
-        plan.request(Action::Patch { resource: CONTROLLER_REVISIONS, key, subresource: "", patch });
+        plan.request(Action::patch(CONTROLLER_REVISIONS, key, patch));
         return None;
     }
     Some(History { all, present })
@@ -76,7 +76,7 @@ fn create(plan: &mut Plan, view: &View<'_>, number: i64) {
         let patch = json!({"status": {"collisionCount": collisions + 1}});
         let metadata = &view.daemon_set.metadata;
         let patch = meta::at_revision(patch, metadata.resource_version.as_deref());
-        plan.request(Action::Patch { resource: DAEMON_SETS, key: owner.key(), subresource: "status", patch });
+        plan.request(Action::patch_status(DAEMON_SETS, owner.key(), patch));
         return;
     }
     plan.request(Action::Create { resource: CONTROLLER_REVISIONS, body: to_json(&revision) });

@@ -173,6 +173,6 @@ fn note_revision(plan: &mut Plan, view: &View<'_>, revision: &str) {
     let present = metadata.annotations.as_ref().and_then(|annotations| annotations.get(REVISION));
     if present.map(String::as_str) != Some(revision) {
         let patch: Value = json!({"metadata": {"annotations": {REVISION: revision}}});
-        plan.request(Action::Patch { resource: DEPLOYMENTS, key: key(metadata), subresource: "status", patch });
+        plan.request(Action::patch_status(DEPLOYMENTS, key(metadata), patch));
     }
 }

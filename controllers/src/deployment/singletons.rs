@@ -22,11 +22,7 @@ pub static CONTROLLER: Controller = Controller {
     name: "deployment_singletons",
     component: "deployment-controller",
     workers: 1,
-    watches: &[
-        Watch { resource: Some(DEPLOYMENTS), keys: of_deployment },
-        Watch { resource: Some(REPLICA_SETS), keys: of_replica_set },
-        Watch { resource: Some(PODS), keys: of_pod },
-    ],
+    watches: &[Watch::of(DEPLOYMENTS, of_deployment), Watch::of(REPLICA_SETS, of_replica_set), Watch::of(PODS, of_pod)],
     reconcile: |context, item| annotate_pods(context, &item.key).unwrap_or_default(),
 };
 
@@ -57,7 +53,7 @@ fn lacks_annotation(pod: &Cached) -> bool {
 
 fn annotate(pod: &Cached) -> PlannedRequest {
     let patch = json!({"metadata": {"uid": pod.object.header().uid, "annotations": {ANNOTATION: "false"}}});
-    Action::Patch { resource: PODS, key: Key::of(&pod.object), subresource: "", patch }.into()
+    Action::patch(PODS, Key::of(&pod.object), patch).into()
 }
 
 fn controller_of(entry: &Cached, kind: &str) -> Option<Key> {

@@ -118,7 +118,7 @@ fn write(plan: &mut Plan, view: &View<'_>, after: &PodDisruptionBudgetStatus) ->
     let metadata = &view.budget.metadata;
     let key = meta::key(metadata);
     let patch = meta::at_revision(json!({ "status": patch }), metadata.resource_version.as_deref());
-    plan.request(Action::Patch { resource: POD_DISRUPTION_BUDGETS, key, subresource: "status", patch });
+    plan.request(Action::patch_status(POD_DISRUPTION_BUDGETS, key, patch));
     true
 }
 

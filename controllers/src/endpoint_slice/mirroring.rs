@@ -32,11 +32,7 @@ pub static CONTROLLER: Controller = Controller {
     name: "endpoint_slice_mirroring",
     component: "endpoint-slice-mirroring-controller",
     workers: 1,
-    watches: &[
-        Watch { resource: Some(ENDPOINTS), keys: same_name },
-        Watch { resource: Some(SERVICES), keys: same_name },
-        Watch { resource: Some(ENDPOINT_SLICES), keys: of_slice },
-    ],
+    watches: &[Watch::of(ENDPOINTS, same_name), Watch::of(SERVICES, same_name), Watch::of(ENDPOINT_SLICES, of_slice)],
     reconcile: |context, item| gather(context, item).unwrap_or_default(),
 };
 

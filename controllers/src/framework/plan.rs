@@ -108,6 +108,18 @@ pub enum Action {
     Confirm(Precondition),
 }
 
+impl Action {
+    /// A merge patch of an object.
+    pub(crate) fn patch(resource: Resource, key: Key, patch: Value) -> Self {
+        Self::Patch { resource, key, subresource: "", patch }
+    }
+
+    /// A merge patch of an object's `status`.
+    pub(crate) fn patch_status(resource: Resource, key: Key, patch: Value) -> Self {
+        Self::Patch { resource, key, subresource: "status", patch }
+    }
+}
+
 /// What the store must hold now for the rest of the plan to run.
 #[derive(Debug)]
 pub enum Precondition {

@@ -186,6 +186,6 @@ pub(super) fn reconcile(caches: &Caches) -> Plan {
         json!({"metadata": {"annotations": {DEFAULT_MARK: mark}}}),
         own.metadata.resource_version.as_deref(),
     );
-    plan.request(Action::Patch { resource: INGRESS_CLASSES, key, subresource: "", patch });
+    plan.request(Action::patch(INGRESS_CLASSES, key, patch));
     plan
 }

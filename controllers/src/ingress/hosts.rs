@@ -46,7 +46,7 @@ impl Record {
                 Some((entry, stored)) if stored.spec != wanted.spec => {
                     let patch = at_revision(json!({"spec": wanted.spec}), stored.metadata.resource_version.as_deref());
                     let key = Key::of(&entry.object);
-                    requests.push(Action::Patch { resource: HOST_CLAIMS, key, subresource: "", patch }.into());
+                    requests.push(Action::patch(HOST_CLAIMS, key, patch).into());
                 }
                 Some(_) => {}
             }
@@ -57,7 +57,7 @@ impl Record {
             } else if !stored.spec.claimants.is_empty() {
                 // A finalizer must not keep the host for its last holder.
                 let (key, patch) = (Key::of(&entry.object), json!({"spec": {"claimants": []}}));
-                requests.push(Action::Patch { resource: HOST_CLAIMS, key, subresource: "", patch }.into());
+                requests.push(Action::patch(HOST_CLAIMS, key, patch).into());
             }
         }
         requests
@@ -73,7 +73,7 @@ pub(super) fn reconcile_status(caches: &Caches, key: &Key, now: Timestamp) -> Op
     let mut plan = Plan::default();
     if conditions != old {
         let patch = json!({"status": {"conditions": conditions}});
-        plan.request(Action::Patch { resource: HOST_CLAIMS, key: key.clone(), subresource: "status", patch });
+        plan.request(Action::patch_status(HOST_CLAIMS, key.clone(), patch));
     }
     Some(plan)
 }

@@ -251,7 +251,7 @@ impl Proxy<'_> {
                 let body = json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata(&key.name), "data": data});
                 PlannedRequest::from(match present[index] {
                     None => Action::Create { resource: SECRETS, body },
-                    Some(_) => Action::Patch { resource: SECRETS, key, subresource: "", patch: body },
+                    Some(_) => Action::patch(SECRETS, key, body),
                 })
             });
             let first: Vec<PlannedRequest> = writes.next().into_iter().collect();
@@ -281,6 +281,6 @@ impl Proxy<'_> {
                 port.node_port().set(old.node_port());
             }
         }
-        Some(Action::Patch { resource, key: self.key.clone(), subresource: "", patch }.into())
+        Some(Action::patch(resource, self.key.clone(), patch).into())
     }
 }

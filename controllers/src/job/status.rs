@@ -42,7 +42,7 @@ pub(super) fn report(plan: &mut Plan, facts: &Facts<'_>, tracking: &Tracking<'_>
     let metadata = &facts.job.metadata;
     let key = owner(facts.job).key();
     let patch = meta::at_revision(json!({ "status": patch }), metadata.resource_version.as_deref());
-    let mut request = PlannedRequest::from(Action::Patch { resource: JOBS, key, subresource: "status", patch });
+    let mut request = PlannedRequest::from(Action::patch_status(JOBS, key, patch));
     request.on_success = event;
     plan.request(request);
 }

@@ -297,7 +297,7 @@ pub(super) fn patch_status<S: Serialize>(
 ) -> Option<PlannedRequest> {
     let patch =
         at_revision(json!({"status": merge_diff::between(before, after)?}), object.resource_version().as_deref());
-    Some(Action::Patch { resource, key: meta::key(object.meta()), subresource: "status", patch }.into())
+    Some(Action::patch_status(resource, meta::key(object.meta()), patch).into())
 }
 
 fn create(resource: client::Resource, claim: &Key, mut object: impl ResourceExt + Serialize) -> PlannedRequest {

@@ -139,6 +139,6 @@ impl NodePlan<'_> {
 
     fn write_progress(&mut self, claim: &Key, progress: Option<&BackupProgress>) {
         let (resource, patch) = (VOLUME_BACKUP_POLICIES, json!({"status": {"progress": progress}}));
-        self.requests.push(Action::Patch { resource, key: claim.clone(), subresource: "status", patch }.into());
+        self.requests.push(Action::patch_status(resource, claim.clone(), patch).into());
     }
 }

@@ -130,5 +130,5 @@ fn copy_status(
 
     let stored = decode::<AcmeCertificate>(&ACME_CERTIFICATES, &entry).filter(|stored| stored.status.is_none())?;
     let patch = at_revision(json!({"status": status}), stored.metadata.resource_version.as_deref());
-    Some(Action::Patch { resource: ACME_CERTIFICATES, key, subresource: "status", patch }.into())
+    Some(Action::patch_status(ACME_CERTIFICATES, key, patch).into())
 }

@@ -43,7 +43,7 @@ pub(super) fn remaining(caches: &Caches) -> Remaining {
         remaining.copies.extend(copy_report(caches, &node));
         if annotations.iter().any(|name| node.annotations().contains_key(*name)) {
             let patch = json!({"metadata": {"annotations": {REPORT: null, DELETIONS: null, TASKS_REVISION: null}}});
-            let removal = Action::Patch { resource: NODES, key: Key::of(&entry.object), subresource: "", patch };
+            let removal = Action::patch(NODES, Key::of(&entry.object), patch);
             remaining.removals.push(removal.into());
         }
     }
@@ -69,5 +69,5 @@ fn copy_report(caches: &Caches, node: &Node) -> Option<PlannedRequest> {
     let storage = decode::<NodeStorage>(&NODE_STORAGES, &entry).filter(|storage| storage.status.is_none())?;
     let status = NodeStorageStatus { takes_tasks: report.takes_tasks, ..report.status };
     let patch = at_revision(json!({"status": status}), storage.metadata.resource_version.as_deref());
-    Some(Action::Patch { resource: NODE_STORAGES, key, subresource: "status", patch }.into())
+    Some(Action::patch_status(NODE_STORAGES, key, patch).into())
 }

@@ -76,7 +76,7 @@ pub(super) fn reserve(context: &Context<'_>, volume: &str, revision: i64, claim:
     if context.env.has(InjectedBug::BindByOldVolume) {
         Unstructured::edit(&mut patch).metadata().resource_version().set_json(Value::Null);
     }
-    Action::Patch { resource: PERSISTENT_VOLUMES, key: Key::new("", volume), subresource: "", patch }
+    Action::patch(PERSISTENT_VOLUMES, Key::new("", volume), patch)
 }
 
 /// The next writes that bind the two. Each needs the version that the last one of that object gave, and so another reconcile.

@@ -31,7 +31,7 @@ pub static CONTROLLER: Controller = Controller {
     component: "pod-garbage-collector",
     workers: 1,
     // A change of a pod starts no pass, since each would look at all terminated pods.
-    watches: &[Watch { resource: Some(NAMESPACES), keys: start }, Watch { resource: Some(PODS), keys: |_, _| {} }],
+    watches: &[Watch::of(NAMESPACES, start), Watch::of(PODS, |_, _| {})],
     reconcile: |context, _| collect(context),
 };
 

@@ -79,7 +79,7 @@ pub(crate) fn enforced_after(lease: &Lease) -> Option<Duration> {
 /// A patch that changes nothing. It fails, and ends the plan, if the store has a renewal that the cache has not seen.
 pub(crate) fn confirm(lease: &Lease) -> Action {
     let patch = meta::at_revision(json!({}), lease.metadata.resource_version.as_deref());
-    Action::Patch { resource: LEASES, key: meta::key(&lease.metadata), subresource: "", patch }
+    Action::patch(LEASES, meta::key(&lease.metadata), patch)
 }
 
 /// Whether only its finalizers keep the pod.
@@ -123,5 +123,5 @@ pub(crate) fn disrupted(pod: &Pod, reason: &str, message: &str, now: Timestamp) 
 /// Merges `status` into the pod's, if the pod has not changed.
 pub(crate) fn patch_status(pod: &Pod, status: &Value) -> Action {
     let patch = meta::at_revision(json!({"status": status}), pod.metadata.resource_version.as_deref());
-    Action::Patch { resource: PODS, key: meta::key(&pod.metadata), subresource: "status", patch }
+    Action::patch_status(PODS, meta::key(&pod.metadata), patch)
 }

@@ -201,5 +201,5 @@ pub(crate) fn patch_metadata_of(resource: Resource, object: &StoredObject, mut m
     view::meta::v1::ObjectMeta::edit(&mut metadata).uid().set(&*object.header().uid);
     let revision = object.revision().to_string();
     let patch = meta::at_revision(json!({ "metadata": metadata }), Some(&revision));
-    Action::Patch { resource, key: Key::of(object), subresource: "", patch }
+    Action::patch(resource, Key::of(object), patch)
 }

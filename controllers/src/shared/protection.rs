@@ -60,7 +60,7 @@ fn reconcile(protection: &Protection, view: View<'_>) -> Plan {
     }
     let revision = view.object.object.revision().to_string();
     let patch = at_revision(json!({ "metadata": { "finalizers": rest } }), Some(&revision));
-    plan.request(Action::Patch { resource: view.resource.clone(), key, subresource: "", patch });
+    plan.request(Action::patch(view.resource.clone(), key, patch));
     plan
 }
 

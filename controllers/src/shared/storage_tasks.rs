@@ -81,8 +81,7 @@ pub(crate) fn given_tasks(caches: &Caches, node: &str, owner: &str) -> BTreeMap<
 }
 
 fn patch_spec(node: &str, spec: Value) -> PlannedRequest {
-    Action::Patch { resource: NODE_STORAGES, key: Key::new("", node), subresource: "", patch: json!({"spec": spec}) }
-        .into()
+    Action::patch(NODE_STORAGES, Key::new("", node), json!({"spec": spec})).into()
 }
 
 /// The write that makes these the owner's tasks on the node.

@@ -150,7 +150,7 @@ fn settle_owner(set: &Set<'_>, claim: &PersistentVolumeClaim, pod: &PodView<'_>,
     let patch = json!({"metadata": {"ownerReferences": owners}});
     let patch = meta::at_revision(patch, claim.metadata.resource_version.as_deref());
     let (resource, key) = (PERSISTENT_VOLUME_CLAIMS, key(&claim.metadata));
-    Some(Action::Patch { resource, key, subresource: "", patch }.into())
+    Some(Action::patch(resource, key, patch).into())
 }
 
 #[cfg(test)]

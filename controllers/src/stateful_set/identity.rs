@@ -102,7 +102,7 @@ pub(super) fn repair(ordinal: i64, pod: &PodView<'_>) -> Option<PlannedRequest> 
     }
     let revision = pod.object.revision().to_string();
     let patch = meta::at_revision(json!({"metadata": {"labels": missing}}), Some(&revision));
-    Some(Action::Patch { resource: PODS, key: Key::of(pod.object), subresource: "", patch }.into())
+    Some(Action::patch(PODS, Key::of(pod.object), patch).into())
 }
 
 /// Deletes a pod; how long it may take is its own matter.

@@ -68,5 +68,5 @@ fn adopt_revision(revision: &ControllerRevision, metadata: &ObjectMeta) -> Plann
     owners.push(meta::controller_reference("apps/v1", "StatefulSet", metadata));
     let patch = json!({"metadata": {"ownerReferences": owners}});
     let patch = meta::at_revision(patch, revision.metadata.resource_version.as_deref());
-    Action::Patch { resource: CONTROLLER_REVISIONS, key: key(&revision.metadata), subresource: "", patch }.into()
+    Action::patch(CONTROLLER_REVISIONS, key(&revision.metadata), patch).into()
 }

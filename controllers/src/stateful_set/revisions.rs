@@ -64,7 +64,7 @@ pub(super) fn settle<'a>(
     if equal.revision.unwrap_or_default() < newest {
         let metadata = &equal.metadata;
         let patch = meta::at_revision(json!({"revision": newest + 1}), metadata.resource_version.as_deref());
-        plan.request(Action::Patch { resource: CONTROLLER_REVISIONS, key: key(metadata), subresource: "", patch });
+        plan.request(Action::patch(CONTROLLER_REVISIONS, key(metadata), patch));
         return None;
     }
     let told = view.stateful_set.status.as_ref().and_then(|status| status.current_revision.as_ref());
@@ -90,7 +90,7 @@ fn create(plan: &mut Plan, view: &View<'_>, number: i64) {
     if taken {
         let patch = json!({"status": {"collisionCount": collisions + 1}});
         let key = key(&view.stateful_set.metadata);
-        plan.request(Action::Patch { resource: STATEFUL_SETS, key, subresource: "status", patch });
+        plan.request(Action::patch_status(STATEFUL_SETS, key, patch));
     } else {
         plan.request(Action::Create { resource: CONTROLLER_REVISIONS, body: to_json(&revision) });
     }
