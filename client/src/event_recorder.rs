@@ -81,6 +81,13 @@ pub struct Event {
     pub message: String,
 }
 
+impl Event {
+    /// An Event of the type `Warning`.
+    pub fn warning(about: ObjectReference, reason: &str, message: String) -> Self {
+        Self { about, severity: Severity::Warning, reason: reason.to_owned(), message }
+    }
+}
+
 /// The cheap handle components hold.
 #[derive(Clone)]
 pub struct EventRecorder {

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use parking_lot::Mutex;
 use tokio::sync::broadcast::{self, error::RecvError};
 
-use crate::event_recorder::{Event, EventRecorder, Severity};
+use crate::event_recorder::{Event, EventRecorder};
 use crate::exposition::{Exposition, Kind};
 
 /// The name of the counter, without `_total`.
@@ -53,7 +53,7 @@ pub(super) fn report(about: ObjectReference, why: &str) {
     tracing::error!(kind, namespace, name, why, "skipping an object that cannot be read");
     let message = format!("Skipped until it is changed or deleted, because it cannot be read: {why}");
     // Nobody listens on a master that does not lead; the leader reads the same object.
-    drop(EVENTS.send(Event { about, severity: Severity::Warning, reason: "UnreadableObject".to_owned(), message }));
+    drop(EVENTS.send(Event::warning(about, "UnreadableObject", message)));
 }
 
 /// Records an Event for each object that this process skips from this call on. Runs until it is dropped.

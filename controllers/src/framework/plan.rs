@@ -222,7 +222,7 @@ pub(crate) fn normal(about: &ObjectReference, reason: &str, message: impl Into<S
 }
 
 pub(crate) fn warning(about: &ObjectReference, reason: &str, message: impl Into<String>) -> Event {
-    Event { about: about.clone(), severity: Severity::Warning, reason: reason.to_owned(), message: message.into() }
+    Event::warning(about.clone(), reason, message.into())
 }
 
 /// The key that an object's metadata or a reference gives.

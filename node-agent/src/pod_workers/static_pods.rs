@@ -15,7 +15,7 @@ use std::time::Duration;
 use apimachinery::collect::CollectMap as _;
 use client::EventRecorder;
 use client::changes::Change;
-use client::event_recorder::{Event, Severity, node_reference};
+use client::event_recorder::{Event, node_reference};
 use client::manifests::{Directory, File, Problem, SCAN_INTERVAL, Warnings};
 use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
@@ -48,7 +48,7 @@ impl Inputs {
     fn warn(&self, warnings: &mut Warnings, reason: &str, problems: &[Problem]) {
         for (_, message) in warnings.due(problems) {
             let about = node_reference(&self.config.node_name);
-            self.recorder.record(Event { about, severity: Severity::Warning, reason: reason.to_owned(), message });
+            self.recorder.record(Event::warning(about, reason, message));
         }
     }
 

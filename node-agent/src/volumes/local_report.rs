@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::event_recorder::{Event, Severity, node_reference};
+use client::event_recorder::{Event, node_reference};
 use client::{EventRecorder, HttpSource, Resource, Selection, Source as _, SourceEvent};
 use futures_util::stream::{BoxStream, StreamExt as _};
 use k8s_openapi::api::core::v1::Node;
@@ -200,7 +200,7 @@ fn survey_pool(inputs: &Inputs, spec: &NodeStorageSpec) -> Result<NodeStorageSta
 
 fn warn(inputs: &Inputs, reason: &str, message: String) {
     let about = node_reference(&inputs.config.node_name);
-    inputs.recorder.record(Event { about, severity: Severity::Warning, reason: reason.to_owned(), message });
+    inputs.recorder.record(Event::warning(about, reason, message));
 }
 
 /// Free space changes all the time, so only a change of 5% and 16 MiB is worth a write.

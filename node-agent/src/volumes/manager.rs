@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::EventRecorder;
-use client::event_recorder::{Event, Severity, node_reference};
+use client::event_recorder::{Event, node_reference};
 use futures_util::{FutureExt as _, future::join_all};
 use k8s_openapi::api::core::v1::{Node, Pod, Volume};
 use node_agent_runtime::runtime::Deadline;
@@ -349,7 +349,7 @@ impl VolumeManager {
     fn warn_of_node(&self, message: String) {
         tracing::warn!("{message}");
         let about = node_reference(&self.config.node_name);
-        self.recorder.record(Event { about, severity: Severity::Warning, reason: "FailedUnmount".to_owned(), message });
+        self.recorder.record(Event::warning(about, "FailedUnmount", message));
     }
 }
 

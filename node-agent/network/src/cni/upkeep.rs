@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::EventRecorder;
-use client::event_recorder::{Event, Severity, node_reference};
+use client::event_recorder::{Event, node_reference};
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use k8s_openapi::api::core::v1::{ObjectReference, Pod};
@@ -39,7 +39,7 @@ struct Events {
 impl Events {
     fn warn(&self, about: ObjectReference, reason: &str, message: String) {
         tracing::warn!(name = about.name, "{message}");
-        self.recorder.record(Event { about, severity: Severity::Warning, reason: reason.to_owned(), message });
+        self.recorder.record(Event::warning(about, reason, message));
     }
 }
 

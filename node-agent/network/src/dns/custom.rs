@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use apimachinery::collect::CollectMap as _;
 use client::changes::Change;
-use client::event_recorder::{Event, Severity};
+use client::event_recorder::Event;
 use client::{EventRecorder, HttpSource, Resource, Selection, Source as _, SourceEvent};
 use corefile::{CONFIG_MAP, Config, Data, Hosts, NAMESPACE};
 use futures_util::StreamExt as _;
@@ -130,5 +130,5 @@ fn named(node: &Node) -> (String, Vec<IpAddr>) {
 
 fn warning_event(uid: Option<String>, message: String) -> Event {
     let about = about::<ConfigMap>(NAMESPACE, CONFIG_MAP, uid);
-    Event { about, severity: Severity::Warning, reason: "DNSConfigIgnored".to_owned(), message }
+    Event::warning(about, "DNSConfigIgnored", message)
 }

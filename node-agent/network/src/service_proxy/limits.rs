@@ -1,6 +1,6 @@
 //! How much one Service may cost every node, for each IP family. The API limits each of its lists, but not their products.
 
-use client::event_recorder::{Event, Severity};
+use client::event_recorder::Event;
 use k8s_openapi::api::core::v1::Service;
 use kube::Resource as _;
 
@@ -45,6 +45,6 @@ impl Excess {
             ),
         };
         let about = service.object_ref(&());
-        Event { about, severity: Severity::Warning, reason: "ServiceTooLarge".to_owned(), message }
+        Event::warning(about, "ServiceTooLarge", message)
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use apimachinery::view::{View as _, meta::v1 as view};
 use client::EventRecorder;
-use client::event_recorder::{Event, Severity, node_reference};
+use client::event_recorder::{Event, node_reference};
 use k8s_openapi::api::core::v1::{Node, NodeStatus, Taint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kontiki_api::node_network::PROVIDED_ADDRESSES;
@@ -66,12 +66,7 @@ impl Cloud {
         let Some(message) = self.advice(node) else { return };
         tracing::warn!("{message}");
         let about = node_reference(name);
-        recorder.record(Event {
-            about,
-            severity: Severity::Warning,
-            reason: "CloudFlagNotApplied".to_owned(),
-            message,
-        });
+        recorder.record(Event::warning(about, "CloudFlagNotApplied", message));
     }
 
     /// What an administrator has to do about a Node that was registered with other flags.
