@@ -91,7 +91,7 @@ struct Secret {
 }
 
 /// Sends every version of the table of the proxy `name`, with the credentials of this pod. Runs until it is dropped.
-pub async fn follow(name: &str, sender: watch::Sender<Option<Snapshot>>) -> Result<(), Error> {
+pub async fn follow_in_pod(name: &str, sender: watch::Sender<Option<Snapshot>>) -> Result<(), Error> {
     let directory = Path::new(SERVICE_ACCOUNT_DIRECTORY);
     let read = |file: &str| {
         let path = directory.join(file);
@@ -126,7 +126,7 @@ pub async fn follow(name: &str, sender: watch::Sender<Option<Snapshot>>) -> Resu
     let client = client::kube_client::over(service, "kontiki-ingress-proxy");
 
     let keep = OptionFuture::from(last.map(|last| last.keep(sender.subscribe())));
-    tokio::join!(keep, follow_with(client, namespace.trim(), name, sender));
+    tokio::join!(keep, follow(client, namespace.trim(), name, sender));
     Ok(())
 }
 
@@ -135,8 +135,8 @@ fn api_address() -> Option<SocketAddr> {
     Some(SocketAddr::new(host, std::env::var("KUBERNETES_SERVICE_PORT").ok()?.parse().ok()?))
 }
 
-/// As [`follow`], through `client`. Nothing is sent until both documents have been read.
-pub async fn follow_with(client: kube::Client, namespace: &str, name: &str, sender: watch::Sender<Option<Snapshot>>) {
+/// Sends every version of the table of the proxy `name`, read through `client`. Nothing is sent until both documents have been read.
+pub async fn follow(client: kube::Client, namespace: &str, name: &str, sender: watch::Sender<Option<Snapshot>>) {
     let halves = parking_lot::Mutex::new((None, None));
     let publish = || {
         let both = halves.lock().clone();

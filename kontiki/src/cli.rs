@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::Result;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-use kontiki_access::clusters;
+use kontiki_access::cluster::clusters;
 use kontiki_admin::{
     backup, doctor, image,
     kubeconfig::{self, KubeconfigArgs},
@@ -279,7 +279,7 @@ fn run(command: Command) -> Result<bool> {
         Command::Image(args) => image::run(&args, &mut say),
         Command::NodeDns => node_agent_network::dns::process::run().map_err(Into::into),
         Command::NodeWireguard { device, socket } => {
-            node_agent_network::network::wireguard::serve(&device, &socket).map_err(Into::into)
+            node_agent_wireguard::userspace::run(&device, &socket).map_err(Into::into)
         }
         Command::Agent(mut args) => {
             args.options.network.dns_program = Some("/proc/self/exe".into());

@@ -37,7 +37,7 @@ const GRACE: Duration = Duration::from_secs(1);
 #[derive(Args, Clone, Debug, Default)]
 pub struct TargetArgs {
     /// A local cluster's or a master's directory [default: $KUBECONFIG, .kontiki, /var/lib/kontiki/server or ~/.kube/config]
-    #[arg(long, env = "KONTIKI_DIR", value_parser = crate::clusters::dir_parser())]
+    #[arg(long, env = "KONTIKI_DIR", value_parser = crate::cluster::clusters::dir_parser())]
     pub dir: Option<PathBuf>,
     /// Reach the cluster through this kubeconfig
     #[arg(long, value_name = "FILE")]

@@ -19,5 +19,3 @@ pub mod routes;
 pub mod store_report;
 pub mod target;
 pub mod vip_record;
-
-pub use cluster::clusters;

@@ -10,8 +10,7 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
 use kontiki_access::{
-    cluster::Cluster,
-    clusters,
+    cluster::{Cluster, clusters},
     output::{OutputArgs, cell},
 };
 use kontiki_host::text::align;

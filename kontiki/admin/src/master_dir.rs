@@ -22,14 +22,14 @@ fn setting(key: &str) -> Option<String> {
 #[derive(Args, Clone, Debug)]
 pub(crate) struct AdminArgs {
     /// A master's directory, or that of a cluster of `kontiki up` [default: /var/lib/kontiki/server, or else .kontiki]
-    #[arg(long, global = true, env = "KONTIKI_SERVER_DIR", value_parser = kontiki_access::clusters::dir_parser())]
+    #[arg(long, global = true, env = "KONTIKI_SERVER_DIR", value_parser = kontiki_access::cluster::clusters::dir_parser())]
     pub(crate) dir: Option<PathBuf>,
 }
 
 impl AdminArgs {
     /// The named directory, or else those of this machine's master and of the local cluster.
     pub(crate) fn dirs(&self) -> Vec<PathBuf> {
-        let local = || std::env::var_os("KONTIKI_DIR").map_or_else(kontiki_access::clusters::current, PathBuf::from);
+        let local = || std::env::var_os("KONTIKI_DIR").map_or_else(kontiki_access::cluster::clusters::current, PathBuf::from);
         self.dir.clone().map_or_else(|| vec![server_dir(), local()], |dir| vec![dir])
     }
 

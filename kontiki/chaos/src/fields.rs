@@ -12,7 +12,7 @@ pub(crate) mod duration {
     use super::{Deserialize as _, Deserializer, Error as _};
 
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(field: D) -> Result<std::time::Duration, D::Error> {
-        kontiki_host::flags::duration_or_zero(&String::deserialize(field)?).map_err(D::Error::custom)
+        apimachinery::duration::parse(&String::deserialize(field)?).map_err(D::Error::custom)
     }
 }
 
@@ -24,7 +24,7 @@ pub(crate) mod optional_duration {
 
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(field: D) -> Result<Option<std::time::Duration>, D::Error> {
         let text = Option::<String>::deserialize(field)?;
-        text.as_deref().map(kontiki_host::flags::duration_or_zero).transpose().map_err(D::Error::custom)
+        text.as_deref().map(apimachinery::duration::parse).transpose().map_err(D::Error::custom)
     }
 }
 

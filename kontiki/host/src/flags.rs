@@ -6,7 +6,6 @@ use std::{
 };
 
 use anyhow::Result;
-pub use apimachinery::duration::parse as duration_or_zero;
 use clap::Arg;
 
 /// The default port of the Kubernetes API.
@@ -28,13 +27,13 @@ pub fn with_variable(flag: Arg) -> Arg {
 /// A duration like 90s, 8h or 30d, of at most ten years.
 pub fn long_duration(text: &str) -> Result<Duration, String> {
     let allowed = Duration::from_secs(1)..=Duration::from_secs(LIFETIME_DAYS_MAX * 24 * 3600);
-    let duration = Some(duration_or_zero(text)?).filter(|duration| allowed.contains(duration));
+    let duration = Some(apimachinery::duration::parse(text)?).filter(|duration| allowed.contains(duration));
     duration.ok_or_else(|| format!("it must be between 1s and {LIFETIME_DAYS_MAX}d"))
 }
 
 /// A duration like 500ms, 90s or 2m; not zero.
 pub fn duration(given: &str) -> Result<Duration, String> {
-    Some(duration_or_zero(given)?).filter(|it| !it.is_zero()).ok_or_else(|| "it must be greater than zero".to_owned())
+    Some(apimachinery::duration::parse(given)?).filter(|it| !it.is_zero()).ok_or_else(|| "it must be greater than zero".to_owned())
 }
 
 /// An address, with this port where it names none.

@@ -13,7 +13,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
-use kontiki_access::{cluster::Cluster, clusters};
+use kontiki_access::cluster::{Cluster, clusters};
 use kontiki_host::process::Process;
 use linux::mountinfo;
 use nix::{

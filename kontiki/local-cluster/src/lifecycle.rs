@@ -9,8 +9,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
 use kontiki_access::{
-    cluster::{Cluster, FolderArgs},
-    clusters,
+    cluster::{Cluster, FolderArgs, clusters},
     output::Output,
 };
 use kontiki_admin::local_credentials::contexts;

@@ -149,7 +149,7 @@ pub(crate) fn free_subnet(first: u8) -> Result<u8> {
     let routes = output.context("cannot run `ip`: install iproute2 (`apt-get install iproute2`)")?;
     ensure!(routes.status.success(), "`ip route` failed: {}", String::from_utf8_lossy(&routes.stderr).trim());
     let mut taken = subnets(&String::from_utf8_lossy(&routes.stdout));
-    let listed = kontiki_access::clusters::all().into_values().filter_map(|dir| Cluster::load(&dir).ok()?);
+    let listed = kontiki_access::cluster::clusters::all().into_values().filter_map(|dir| Cluster::load(&dir).ok()?);
     taken.extend(listed.map(|cluster| cluster.gateway().octets()[2]));
 
     let candidates = (0..=u8::MAX).map(|n| first.wrapping_add(n));

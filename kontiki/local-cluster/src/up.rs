@@ -12,10 +12,10 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
-use kontiki_access::{admin::MasterDir, output::Output};
 use kontiki_access::{
-    cluster::{Cluster, Host},
-    clusters,
+    admin::MasterDir,
+    cluster::{Cluster, Host, clusters},
+    output::Output,
 };
 use kontiki_admin::{
     local_credentials,

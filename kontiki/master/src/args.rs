@@ -213,7 +213,7 @@ impl SnapshotArgs {
     /// What the flags ask for, if anything.
     pub(crate) fn schedule(&self, dir: &Path) -> Result<Option<Schedule>> {
         let Some(every) = &self.snapshot_every else { return Ok(None) };
-        let every = flags::duration_or_zero(every).map_err(|why| anyhow!("--snapshot-every: {why}"))?;
+        let every = apimachinery::duration::parse(every).map_err(|why| anyhow!("--snapshot-every: {why}"))?;
         ensure!(every >= INTERVAL_MIN, "--snapshot-every must be at least {} s", INTERVAL_MIN.as_secs());
         let dir = self.snapshot_dir.clone().unwrap_or_else(|| dir.join("snapshots"));
         Ok(Some(Schedule { every, keep: self.snapshot_keep as usize, dir }))
@@ -227,7 +227,7 @@ fn peer(text: &str) -> Result<(String, SocketAddr), String> {
 
 /// The grace period of nodes. Their agents renew a Lease every 3 s, and report no shorter silence of a peer.
 fn grace_period(text: &str) -> Result<Duration> {
-    let period = flags::duration_or_zero(text).map_err(anyhow::Error::msg)?;
+    let period = apimachinery::duration::parse(text).map_err(anyhow::Error::msg)?;
     let allowed = MISSED_AFTER..=Duration::from_secs(3600);
     ensure!(allowed.contains(&period), "it must be between 10s and 1h");
     Ok(period)

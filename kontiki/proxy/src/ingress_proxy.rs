@@ -90,7 +90,7 @@ async fn serve(args: &IngressProxyArgs, threads: usize) -> Result<()> {
     let (sender, mut snapshots) = watch::channel(None::<Snapshot>);
     let follow = async {
         match &args.table_secret {
-            Some(name) => table_watch::follow(name, sender).await,
+            Some(name) => table_watch::follow_in_pod(name, sender).await,
             None => std::future::pending().await,
         }
     };

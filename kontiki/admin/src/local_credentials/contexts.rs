@@ -9,7 +9,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use apimachinery::view::View as _;
 use client::Kubeconfig;
-use kontiki_access::{cluster::Cluster, clusters};
+use kontiki_access::cluster::{Cluster, clusters};
 use kontiki_host::files;
 use serde_json::{Map, Value};
 

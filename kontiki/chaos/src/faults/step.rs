@@ -76,7 +76,7 @@ pub(crate) struct Options {
     #[serde(with = "optional_duration")]
     pub(crate) delay: Option<Duration>,
     /// With a delay: how much shorter or longer it may be for a packet [default: 0s]
-    #[arg(long, value_parser = kontiki_host::flags::duration_or_zero)]
+    #[arg(long, value_parser = apimachinery::duration::parse)]
     #[serde(with = "optional_duration")]
     pub(crate) jitter: Option<Duration>,
     /// For pod-stress: how many threads compute

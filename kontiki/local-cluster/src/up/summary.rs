@@ -52,7 +52,7 @@ pub(super) fn greeting(cluster: &Cluster, took: Duration) -> String {
 /// The output of `-o json`.
 pub(super) fn json(cluster: &Cluster) -> serde_json::Value {
     serde_json::json!({
-        "name": kontiki_access::clusters::name_of(cluster),
+        "name": kontiki_access::cluster::clusters::name_of(cluster),
         "dir": cluster.dir,
         "kubeconfig": cluster.dir.join("kubeconfig"),
         "context": kontiki_admin::local_credentials::contexts::name_of(cluster),

@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use anyhow::{Result, bail, ensure};
 use apiserver::{ApiServer, AuditWebhookOptions, ReviewVersion, ReviewWebhookOptions, WebhookOrder};
 use clap::{Args, ValueEnum};
-use kontiki_host::flags::duration_or_zero as duration;
+use apimachinery::duration::parse as duration;
 
 use super::auth_and_audit::Mode;
 

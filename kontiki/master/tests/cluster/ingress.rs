@@ -26,7 +26,7 @@ pub(crate) async fn shows(cluster: &Fixture, path: &str, pointer: &str, expected
 /// What a proxy's pod receives.
 fn follow(client: kube::Client, namespace: &'static str, name: &'static str) -> watch::Receiver<Option<Snapshot>> {
     let (sender, receiver) = watch::channel(None);
-    tokio::spawn(table_watch::follow_with(client, namespace, name, sender));
+    tokio::spawn(table_watch::follow(client, namespace, name, sender));
     receiver
 }
 

@@ -25,7 +25,6 @@ pub(super) use device::remove_all;
 pub use keys::forget_keys;
 pub(super) use layout::{DEVICE_PREFIX, INNER, TRANSIT};
 pub(super) use mesh::Mesh;
-pub use node_agent_wireguard::userspace::run as serve;
 pub(super) use publish::{Annotations, publish};
 pub(super) use setting::{News, first_setting, news};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kontiki_host::flags::duration_or_zero;
+use apimachinery::duration;
 
 /// What happens to packets.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -61,8 +61,8 @@ impl Netem {
         for effect in words.chunk_by(|_, next| is_number(next)) {
             match *effect {
                 ["delay", delay, ref rest @ ..] if rest.len() <= 2 => {
-                    netem.delay = duration_or_zero(delay).ok()?;
-                    netem.jitter = duration_or_zero(rest.first().unwrap_or(&"0")).ok()?;
+                    netem.delay = duration::parse(delay).ok()?;
+                    netem.jitter = duration::parse(rest.first().unwrap_or(&"0")).ok()?;
                     netem.of_delay.correlation = share(rest.get(1))?;
                 }
                 ["loss", ref numbers @ ..] => netem.loss = chance(numbers)?,
