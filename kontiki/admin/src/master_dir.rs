@@ -29,7 +29,8 @@ pub(crate) struct AdminArgs {
 impl AdminArgs {
     /// The named directory, or else those of this machine's master and of the local cluster.
     pub(crate) fn dirs(&self) -> Vec<PathBuf> {
-        let local = || std::env::var_os("KONTIKI_DIR").map_or_else(kontiki_access::cluster::clusters::current, PathBuf::from);
+        let local =
+            || std::env::var_os("KONTIKI_DIR").map_or_else(kontiki_access::cluster::clusters::current, PathBuf::from);
         self.dir.clone().map_or_else(|| vec![server_dir(), local()], |dir| vec![dir])
     }
 

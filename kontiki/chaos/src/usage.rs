@@ -43,7 +43,11 @@ pub(crate) fn cluster(dir: &Path) -> Result<Cluster> {
 
     #[allow(clippy::print_stderr, reason = "the standard output may be a document")]
     if std::io::IsTerminal::is_terminal(&std::io::stderr()) {
-        eprintln!("The cluster is {} in {}.", kontiki_access::cluster::clusters::name_of(&cluster), cluster.dir.display());
+        eprintln!(
+            "The cluster is {} in {}.",
+            kontiki_access::cluster::clusters::name_of(&cluster),
+            cluster.dir.display()
+        );
     }
     Ok(cluster)
 }

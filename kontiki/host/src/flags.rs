@@ -33,7 +33,9 @@ pub fn long_duration(text: &str) -> Result<Duration, String> {
 
 /// A duration like 500ms, 90s or 2m; not zero.
 pub fn duration(given: &str) -> Result<Duration, String> {
-    Some(apimachinery::duration::parse(given)?).filter(|it| !it.is_zero()).ok_or_else(|| "it must be greater than zero".to_owned())
+    Some(apimachinery::duration::parse(given)?)
+        .filter(|it| !it.is_zero())
+        .ok_or_else(|| "it must be greater than zero".to_owned())
 }
 
 /// An address, with this port where it names none.

@@ -3,9 +3,9 @@
 use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Result, bail, ensure};
+use apimachinery::duration::parse as duration;
 use apiserver::{ApiServer, AuditWebhookOptions, ReviewVersion, ReviewWebhookOptions, WebhookOrder};
 use clap::{Args, ValueEnum};
-use apimachinery::duration::parse as duration;
 
 use super::auth_and_audit::Mode;
 
