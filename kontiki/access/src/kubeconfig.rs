@@ -8,7 +8,6 @@
 
 use std::{
     fs,
-    io::Read as _,
     path::{Path, PathBuf},
 };
 
@@ -24,7 +23,7 @@ use crate::api_access::{ApiAccess, plugin};
 
 /// Ends the name of the user entry that has the certificate for a user entry that runs `kontiki credential`.
 pub const CERTIFICATE_SUFFIX: &str = "-certificate";
-const FILE_BYTES_MAX: u64 = 16 << 20;
+const FILE_MIB_MAX: u64 = 16;
 /// Fields of clusters and users that would change where a request goes or who makes it.
 const UNSUPPORTED: [&str; 7] =
     ["proxy-url", "insecure-skip-tls-verify", "as", "as-groups", "auth-provider", "username", "exec"];
@@ -45,11 +44,8 @@ pub fn in_home() -> Option<PathBuf> {
 }
 
 fn read(path: &Path) -> Result<String> {
-    let mut text = String::new();
-    let read = fs::File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text));
-    let length = read.with_context(|| format!("cannot read {}", path.display()))?;
-    ensure!(length as u64 <= FILE_BYTES_MAX, "{} is larger than {} MiB", path.display(), FILE_BYTES_MAX >> 20);
-    Ok(text)
+    let text = fs::File::open(path).and_then(|file| apimachinery::text::read(file, FILE_MIB_MAX));
+    text.with_context(|| format!("cannot read {}", path.display()))
 }
 
 /// One file, with its relative paths resolved. kube's `read_from` does the same, but has no limit on the size and quotes the file.

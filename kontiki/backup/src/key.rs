@@ -4,7 +4,7 @@
 
 use std::{
     fs::File,
-    io::{self, Read as _},
+    io,
     path::Path,
 };
 
@@ -15,7 +15,7 @@ use ring::hmac;
 
 /// Part of the backup format: with another label, printed keys would not open new backups.
 const LABEL: &[u8] = b"kontiki recovery key 1";
-const FILE_BYTES_MAX: u64 = 64 << 10;
+const FILE_MIB_MAX: u64 = 1;
 const WHICH_FILE: &str = "give the file that `kontiki backup key` or `age-keygen` wrote";
 
 /// A public key.
@@ -45,19 +45,18 @@ impl RecoveryKey {
         if path.is_dir() {
             return Self::derive(&master_key::read(path)?);
         }
-        let mut bytes = Vec::new();
-        let read = match path == Path::new("-") {
-            true => io::stdin().take(FILE_BYTES_MAX).read_to_end(&mut bytes),
-            false => File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes)),
+        let text = match path == Path::new("-") {
+            true => apimachinery::text::read(io::stdin(), FILE_MIB_MAX),
+            false => File::open(path).and_then(|file| apimachinery::text::read(file, FILE_MIB_MAX)),
         };
-        read.map_err(|error| anyhow!("cannot read the recovery key {}: {error}; {WHICH_FILE}", path.display()))?;
-        Self::parse(&String::from_utf8_lossy(&bytes)).with_context(|| format!("{} is no recovery key", path.display()))
+        let text = text.map_err(|error| anyhow!("cannot read the recovery key {}: {error}; {WHICH_FILE}", path.display()))?;
+        Self::parse(&text).with_context(|| format!("{} is no recovery key", path.display()))
     }
 
     /// Parses an age identity file.
     pub fn parse(text: &str) -> Result<Self> {
         let mut identities = Vec::new();
-        for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim)) {
+        for (number, line) in (1..).zip(text.lines().map(str::trim)) {
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
@@ -124,7 +123,9 @@ mod tests {
         let key = RecoveryKey::derive(&[7; 32]).unwrap().text();
         assert_ne!(key, RecoveryKey::derive(&[8; 32]).unwrap().text());
         for text in [format!("\u{feff}# a comment\r\n\r\n  {key} \r\n"), key.to_lowercase()] {
-            assert_eq!(RecoveryKey::parse(&text).unwrap().text(), key);
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(&file, text).unwrap();
+            assert_eq!(RecoveryKey::read(file.path()).unwrap().text(), key);
         }
     }
 

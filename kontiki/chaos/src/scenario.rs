@@ -2,7 +2,6 @@
 
 use std::{
     fs,
-    io::Read as _,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -17,7 +16,7 @@ use crate::{clients::probes::Probe, faults::step::Step, fields, oracles::evidenc
 mod chaos_mesh;
 
 const API_VERSION: &str = "chaos.kontiki.io/v1";
-const FILE_BYTES_MAX: u64 = 8 << 20;
+const FILE_MIB_MAX: u64 = 8;
 const DOCUMENTS_MAX: usize = 100;
 
 /// The `spec` of the kind Scenario. Most fields are also flags of a run.
@@ -129,9 +128,7 @@ impl Scenario {
 
 /// The documents of a file that have more than comments.
 fn documents(path: &Path) -> Result<Vec<file::Document>> {
-    let text = std::io::read_to_string(fs::File::open(path)?.take(FILE_BYTES_MAX + 1))?;
-    ensure!(text.len() as u64 <= FILE_BYTES_MAX, "a file may have at most 8 MiB");
-
+    let text = apimachinery::text::read(fs::File::open(path)?, FILE_MIB_MAX)?;
     let mut documents = file::split(&text);
     documents.retain(|document| document.content_line.is_some());
     ensure!(documents.len() <= DOCUMENTS_MAX, "a file may have at most {DOCUMENTS_MAX} documents");

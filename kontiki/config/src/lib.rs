@@ -7,7 +7,7 @@ use std::{
     collections::BTreeMap,
     ffi::{OsStr, OsString},
     fs::File,
-    io::{ErrorKind, Read as _},
+    io::ErrorKind,
     os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
 };
@@ -17,7 +17,7 @@ use apimachinery::codec::yaml;
 use clap::{Arg, ArgAction, Args as _, Command, FromArgMatches};
 use kontiki_agent::AgentArgs;
 use kontiki_host::{
-    config_file::{self, AsTyped, FILE_BYTES_MAX, PATH},
+    config_file::{self, AsTyped, FILE_MIB_MAX, PATH},
     flags::{CONFIG_VARIABLE, with_variable},
 };
 use kontiki_master::ServerArgs;
@@ -86,9 +86,7 @@ impl Config {
                 opened => opened?,
             };
             let is_public = file.metadata()?.permissions().mode() & 0o004 != 0;
-            let mut text = String::new();
-            let size = file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)?;
-            ensure!(size as u64 <= FILE_BYTES_MAX, "it is larger than 1 MiB");
+            let text = apimachinery::text::read(file, FILE_MIB_MAX)?;
             let config = Self::parse(&text)?;
             ensure!(
                 !is_public || config.get("token").is_none_or(|token| token.starts_with('@')),
@@ -159,7 +157,7 @@ impl Config {
         let unchanged = Self::parse(former).unwrap_or_default();
         let is_kept = |key: &str| self.0.contains_key(key) && self.0.get(key) == unchanged.0.get(key);
         let (mut text, mut keeps) = (String::new(), true);
-        for line in former.trim_start_matches('\u{feff}').lines() {
+        for line in former.lines() {
             if line.starts_with(|first: char| first.is_ascii_lowercase()) {
                 keeps = is_kept(line.split(':').next().unwrap_or_default().trim_end());
             }
@@ -459,7 +457,7 @@ mod tests {
             "{text}"
         );
         assert_eq!(Config::parse(&text).unwrap(), config);
-        assert!(config.to_text("\u{feff}name: m2\r\n# Ours.\r\n").starts_with("# Ours.\n"));
+        assert!(config.to_text("name: m2\r\n# Ours.\r\n").starts_with("# Ours.\n"));
         assert_eq!(Config::parse(&config.to_text("{name: m2}")).unwrap(), config);
     }
 }

@@ -6,7 +6,6 @@
 use std::{
     fmt,
     fs::File,
-    io::Read as _,
     path::{Path, PathBuf},
 };
 
@@ -18,8 +17,8 @@ use crate::flags::CONFIG_VARIABLE;
 
 /// The file that is read, if it exists, when no other is named.
 pub const PATH: &str = "/etc/kontiki/config.yaml";
-/// The largest file that is read.
-pub const FILE_BYTES_MAX: u64 = 1 << 20;
+/// The size of the largest file that is read.
+pub const FILE_MIB_MAX: u64 = 1;
 
 /// The file that the environment names, or else [`PATH`].
 pub fn path() -> PathBuf {
@@ -30,7 +29,7 @@ pub fn path() -> PathBuf {
 pub fn directory(file: &Path, key: &str) -> Option<PathBuf> {
     // A pipe can be read only once.
     let file = Some(file).filter(|file| file.is_file()).and_then(|file| File::open(file).ok())?;
-    let text = std::io::read_to_string(file.take(FILE_BYTES_MAX)).ok()?;
+    let text = apimachinery::text::read(file, FILE_MIB_MAX).ok()?;
     let document = yaml::file::read_with(&text, AsTyped(&yaml::file::read(&text).ok()?)).ok()?;
     document.get(key)?.as_str().map(PathBuf::from)
 }

@@ -1,10 +1,10 @@
 //! `--scheduler-config`: the file is read and checked with the command line, before anything is started or written.
 
-use std::{fs::File, io::Read as _};
+use std::fs::File;
 
 use scheduler::SchedulerConfiguration;
 
-const FILE_BYTES_MAX: u64 = 1 << 20;
+const FILE_MIB_MAX: u64 = 1;
 
 /// A valid configuration with its text. An empty text stands for the default.
 #[derive(Clone, Debug, Default)]
@@ -20,11 +20,8 @@ impl SchedulerConfig {
         if path.is_empty() {
             return Ok(Self::default());
         }
-        let mut text = String::new();
-        let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text));
-        if read.map_err(|error| format!("cannot read the file: {error}"))? as u64 > FILE_BYTES_MAX {
-            return Err("the file is larger than 1 MiB".to_owned());
-        }
+        let text = File::open(path).and_then(|file| apimachinery::text::read(file, FILE_MIB_MAX));
+        let text = text.map_err(|error| format!("cannot read the file: {error}"))?;
         let parsed = SchedulerConfiguration::parse(&text).map_err(|error| error.to_string())?;
         Ok(Self { text, parsed })
     }

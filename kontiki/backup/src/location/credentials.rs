@@ -1,6 +1,6 @@
 //! The access key for a bucket: from a file, or else from the environment. No metadata service is ever asked.
 
-use std::{collections::BTreeMap, fs::File, io::Read as _, os::unix::fs::PermissionsExt as _, path::Path};
+use std::{collections::BTreeMap, fs::File, os::unix::fs::PermissionsExt as _, path::Path};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use object_store::aws::AwsCredential;
@@ -8,7 +8,7 @@ use object_store::aws::AwsCredential;
 const KEY_ID: &str = "AWS_ACCESS_KEY_ID";
 const SECRET: &str = "AWS_SECRET_ACCESS_KEY";
 const TOKEN: &str = "AWS_SESSION_TOKEN";
-const FILE_BYTES_MAX: u64 = 64 << 10;
+const FILE_MIB_MAX: u64 = 1;
 const FORM: &str = "the lines AWS_ACCESS_KEY_ID=... and AWS_SECRET_ACCESS_KEY=...";
 
 pub(super) fn load(file: Option<&Path>) -> Result<AwsCredential> {
@@ -24,15 +24,13 @@ fn read(path: &Path) -> Result<AwsCredential> {
     let metadata = file.metadata()?;
     let is_public = metadata.is_file() && metadata.permissions().mode() & 0o004 != 0;
     ensure!(!is_public, "every user can read it: run `chmod 600` on it");
-    let mut text = String::new();
-    file.take(FILE_BYTES_MAX).read_to_string(&mut text)?;
-    parse(&text)
+    parse(&apimachinery::text::read(file, FILE_MIB_MAX)?)
 }
 
 /// A shell's or systemd's variables, or one profile of `~/.aws/credentials`. An error never quotes a line.
 fn parse(text: &str) -> Result<AwsCredential> {
     let mut values = BTreeMap::new();
-    for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim)) {
+    for (number, line) in (1..).zip(text.lines().map(str::trim)) {
         if line.is_empty() || line.starts_with(['#', ';', '[']) {
             continue;
         }

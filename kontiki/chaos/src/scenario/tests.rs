@@ -169,7 +169,7 @@ fn a_small_file_cannot_expand_without_bound() {
     for spec in [nested, frequent] {
         assert!(format!("{:#}", read("Workflow", &spec).unwrap_err()).contains("more than 1000"));
     }
-    assert!(format!("{:#}", Scenario::read(&["/dev/zero".into()]).unwrap_err()).contains("at most 8 MiB"));
+    assert!(format!("{:#}", Scenario::read(&["/dev/zero".into()]).unwrap_err()).contains("larger than 8 MiB"));
 }
 
 #[test]

@@ -57,8 +57,8 @@ fn email(text: &str) -> Result<String, String> {
 
 fn binding_key(path: &Path) -> Result<Vec<u8>> {
     let flag = || format!("--acme-eab-key-file {}", path.display());
-    let text = fs::read_to_string(path).with_context(flag)?;
-    let text = text.trim_start_matches('\u{feff}').trim().trim_end_matches('=').replace('+', "-").replace('/', "_");
+    let text = apimachinery::text::decode(&fs::read(path).with_context(flag)?).with_context(flag)?;
+    let text = text.trim().trim_end_matches('=').replace('+', "-").replace('/', "_");
     let key = URL_SAFE_NO_PAD.decode(text).ok().filter(|key| !key.is_empty());
     key.with_context(|| format!("{} holds no key: put only the HMAC key there, in base64url", flag()))
 }

@@ -3,7 +3,6 @@
 use std::{
     collections::BTreeMap,
     fs::{self, File},
-    io::Read as _,
     path::{Path, PathBuf},
     sync::{Mutex, PoisonError},
     time::Duration,
@@ -33,7 +32,7 @@ const DISK_SHARE: u64 = 20;
 const RESERVE_BYTES: u64 = 256 << 20;
 /// The snapshot, while it is being encrypted. The store writes it as `state.unfinished` first.
 const STAGED: [&str; 2] = ["state.snapshot", "state.unfinished"];
-const FILE_BYTES_MAX: u64 = 4 << 20;
+const FILE_MIB_MAX: u64 = 4;
 
 /// What a backup is made from. Its methods block.
 pub(crate) struct Local {
@@ -123,11 +122,10 @@ impl Local {
                 files.insert(key.clone(), whole);
                 continue;
             }
-            let mut text = String::new();
-            match File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)) {
-                Ok(bytes) if bytes as u64 <= FILE_BYTES_MAX => drop(files.insert(key.clone(), text)),
+            match File::open(path).and_then(|file| apimachinery::text::read(file, FILE_MIB_MAX)) {
+                Ok(text) => drop(files.insert(key.clone(), text)),
                 // The state matters more. A restore asks for the file.
-                _ => tracing::warn!(file = %path.display(), "the backup lacks a file that is unreadable or over 4 MiB"),
+                Err(error) => tracing::warn!(file = %path.display(), %error, "the backup lacks a file"),
             }
         }
         let keys = Keys::load(&self.master_dir.join("pki")).context("cannot read this master's keys")?;

@@ -169,7 +169,8 @@ fn random_text(bytes: usize) -> Result<String> {
 pub fn from_flag(given: &str) -> Result<Token> {
     match given.strip_prefix('@') {
         Some(path) => {
-            std::fs::read_to_string(path).with_context(|| format!("cannot read the token file {path}"))?.parse()
+            let text = std::fs::File::open(path).and_then(|file| apimachinery::text::read(file, 1));
+            text.with_context(|| format!("cannot read the token file {path}"))?.parse()
         }
         None => given.parse(),
     }
