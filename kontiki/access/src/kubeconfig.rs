@@ -77,6 +77,11 @@ impl Merged {
         paths.iter().try_fold(Kubeconfig::default(), merge).map(Self)
     }
 
+    /// All entries, for a client that supports more of their fields than [`Self::access`] does.
+    pub fn into_kubeconfig(self) -> Kubeconfig {
+        self.0
+    }
+
     /// The context whose user runs `kontiki credential` with this ID.
     pub fn context_with_id(&self, id: &str) -> Option<&str> {
         self.0.contexts.iter().map(|entry| entry.name.as_str()).filter(|name| self.id(Some(name)) == Some(id)).min()

@@ -28,7 +28,7 @@ fn http_connections_are_opened_in_one_place() {
 
 #[test]
 fn kubeconfigs_are_parsed_in_one_place() {
-    let found = uses(&["Kubeconfig::from_yaml", "[\"current-context\"]"], &["client/base"]);
+    let found = uses(&["Kubeconfig::from_yaml", "Kubeconfig::read_from", "[\"current-context\"]"], &["client/base"]);
     complain("parse the file with `kubeconfig::parse` of client/base", &found);
 }
 

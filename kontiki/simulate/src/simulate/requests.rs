@@ -5,7 +5,8 @@ use std::{net::IpAddr, path::Path, time::Duration};
 use anyhow::{Context as _, Result};
 use apimachinery::view::{Unstructured, UnstructuredList, View as _};
 use http::{Method, Request, header};
-use kube::config::{KubeConfigOptions, Kubeconfig};
+use kontiki_access::kubeconfig::{self, Merged};
+use kube::config::KubeConfigOptions;
 use parking_lot::Mutex;
 use serde_json::Value;
 
@@ -47,8 +48,10 @@ pub(super) struct Api {
 
 impl Api {
     pub(super) async fn connect(file: Option<&Path>, context: Option<String>) -> Result<Self> {
-        let kubeconfig = file.map_or_else(Kubeconfig::read, Kubeconfig::read_from);
-        let kubeconfig = kubeconfig.context("cannot read a kubeconfig: set KUBECONFIG, or use --kubeconfig")?;
+        let files = file.map(|file| vec![file.to_owned()]).or_else(kubeconfig::from_environment);
+        let files = files.unwrap_or_else(|| Vec::from_iter(kubeconfig::in_home()));
+        anyhow::ensure!(!files.is_empty(), "there is no kubeconfig: set KUBECONFIG, or use --kubeconfig");
+        let kubeconfig = Merged::read(&files)?.into_kubeconfig();
         let options = KubeConfigOptions { context, ..KubeConfigOptions::default() };
         let config = kube::Config::from_custom_kubeconfig(kubeconfig, &options).await;
         let mut config = config.context("cannot use the kubeconfig: choose one of its contexts with --context")?;
