@@ -13,7 +13,7 @@ use futures_util::future::join_all;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper::body::{Body, Incoming};
-use kontiki_host::text::printable;
+use apimachinery::text::printable;
 use kontiki_pki::{Pair, Signed};
 use serde::de::DeserializeOwned;
 use tokio::{net::TcpStream, time::timeout};

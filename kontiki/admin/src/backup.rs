@@ -19,7 +19,8 @@ use kontiki_backup::{
     key::RecoveryKey,
     location::{Access, Location},
 };
-use kontiki_host::text::{age, align, printable};
+use apimachinery::text::printable;
+use kontiki_host::text::{age, align};
 use kontiki_master::{BACKUPS_DIR, BucketArgs, MasterArgs};
 use kontiki_pki::{master_key, records};
 use serde::Serialize;

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 
 use kontiki_access::objects::Node;
 use kontiki_api::node_network::PathKind;
-use kontiki_host::text::printable;
+use apimachinery::text::printable;
 use serde::Serialize;
 
 /// How many paths or nodes a line names.

@@ -16,7 +16,7 @@ use std::{future::Future, pin::Pin, time::Duration};
 
 use anyhow::Result;
 use kontiki_access::{api_access::ApiAccess, connection::Connection};
-use kontiki_host::text::printable;
+use apimachinery::text::printable;
 use kontiki_preflight::{Finding, Level};
 use serde::Serialize;
 

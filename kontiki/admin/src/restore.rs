@@ -19,9 +19,10 @@ use kontiki_backup::{
     name::Entry,
 };
 use kontiki_config::Config;
+use apimachinery::text::printable;
 use kontiki_host::{
     files,
-    text::{age, printable},
+    text::{age},
 };
 use kontiki_master::MasterArgs;
 use kontiki_pki::{

@@ -20,7 +20,7 @@ use kontiki_api::{
     snapshot::Snapshot,
 };
 use kontiki_backup::{location::Location, restic::Repository};
-use kontiki_host::text::printable;
+use apimachinery::text::printable;
 use kontiki_master::BucketArgs;
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -13,10 +13,11 @@ use kontiki_access::{
     store_report::{self, MemberReport, Role, StoreReport},
     target::Target,
 };
+use apimachinery::text::printable;
 use kontiki_host::{
     flags::long_duration,
     release,
-    text::{align, printable},
+    text::{align},
 };
 use kontiki_upgrade::summary::Verdict;
 use serde::Serialize;

@@ -7,7 +7,8 @@ use kontiki_access::{
     output::Output,
     store_report::MemberReport,
 };
-use kontiki_host::text::{align, printable};
+use apimachinery::text::printable;
+use kontiki_host::text::{align};
 
 /// Flags of `kontiki store`.
 #[derive(Args, Clone, Debug)]

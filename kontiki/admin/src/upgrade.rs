@@ -15,7 +15,8 @@ use kontiki_access::{
     output::OutputArgs,
     store_report::MemberReport,
 };
-use kontiki_host::{flags::long_duration, release, text::printable};
+use apimachinery::text::printable;
+use kontiki_host::{flags::long_duration, release};
 use kontiki_upgrade::{
     old_masters,
     plan::Phase,

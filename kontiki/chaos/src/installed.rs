@@ -15,7 +15,8 @@ use kontiki_access::{
     api_access::ApiAccess,
     connection::{Connection, TargetArgs},
 };
-use kontiki_host::{shutdown, text::printable};
+use apimachinery::text::printable;
+use kontiki_host::{shutdown};
 use tokio::{
     io::AsyncWriteExt as _,
     process::Command,

@@ -3,6 +3,7 @@
 use std::{fs, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
+use apimachinery::text::Columns;
 use serde_json::{Value, json};
 
 use crate::{
@@ -148,15 +149,7 @@ fn word(outcome: &Outcome) -> &'static str {
 
 /// A table in columns, for the terminal.
 fn columns(table: &[Vec<String>]) -> Vec<String> {
-    let width = |column: usize| table.iter().map(|row| row[column].len()).max().unwrap_or(0);
-    let line = |row: &Vec<String>| {
-        let cells = row.iter().enumerate().map(|(column, cell)| match (column, width(column)) {
-            (0, width) => format!("{cell:<width$}"),
-            (_, width) => format!("{cell:>width$}"),
-        });
-        cells.collect::<Vec<_>>().join("  ")
-    };
-    table.iter().map(line).collect()
+    Columns { gap: "  ", is_numeric: true, ..Columns::PLAIN }.align(table)
 }
 
 /// Text as it may stand in XML and HTML.

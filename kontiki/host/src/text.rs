@@ -1,9 +1,6 @@
-//! Text for terminals: escaping, JSON, ages and tables.
+//! Text for terminals: JSON, ages and tables.
 
-/// Text with its control characters escaped, so that it can neither steer a terminal nor begin a line.
-pub fn printable(text: &str) -> String {
-    text.chars().map(|it| if it.is_control() { it.escape_default().to_string() } else { it.to_string() }).collect()
-}
+use apimachinery::text::{Columns, printable};
 
 /// Indented JSON without the control characters that JSON allows in strings.
 pub fn terminal_json(value: &impl serde::Serialize) -> serde_json::Result<String> {
@@ -22,19 +19,10 @@ pub fn age(seconds: u64) -> String {
     }
 }
 
-/// Columns padded to their widest cell.
+/// A table for a terminal, with the control characters of its cells escaped.
 pub fn align(rows: &[Vec<String>]) -> String {
     let rows: Vec<Vec<String>> = rows.iter().map(|row| row.iter().map(|cell| printable(cell)).collect()).collect();
-    let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
-    let width = |column: usize| rows.iter().filter_map(|row| Some(row.get(column)?.len())).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..columns).map(width).collect();
-    let mut text = String::new();
-    for row in &rows {
-        let padded: Vec<String> = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}")).collect();
-        text.push_str(padded.join("   ").trim_end());
-        text.push('\n');
-    }
-    text
+    Columns::PLAIN.align(&rows).into_iter().map(|line| line + "\n").collect()
 }
 
 #[cfg(test)]
@@ -44,11 +32,5 @@ mod tests {
     #[test]
     fn a_cell_stays_text() {
         assert_eq!(align(&[vec!["\x1b[31m\nw9".to_owned()]]), "\\u{1b}[31m\\nw9\n");
-    }
-
-    #[test]
-    fn columns_line_up_and_lines_end_without_blanks() {
-        let rows = [vec!["A".to_owned(), "LONG".to_owned()], vec!["bb".to_owned(), "x".to_owned()]];
-        assert_eq!(align(&rows), "A    LONG\nbb   x\n");
     }
 }

@@ -15,7 +15,7 @@ use kontiki_access::{
     connection::{Connection, TargetArgs},
     kubeconfig::{self as load, Merged},
 };
-use kontiki_host::text::printable;
+use apimachinery::text::printable;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 

@@ -5,7 +5,7 @@ use std::io::IsTerminal as _;
 use anyhow::Result;
 use apimachinery::view::{View as _, core::v1::Secret};
 use kontiki_access::output::Output;
-use kontiki_host::text::printable;
+use apimachinery::text::printable;
 use serde::Serialize;
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;

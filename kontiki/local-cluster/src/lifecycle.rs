@@ -13,7 +13,8 @@ use kontiki_access::{
     output::Output,
 };
 use kontiki_admin::local_credentials::contexts;
-use kontiki_host::text::{align, printable};
+use apimachinery::text::printable;
+use kontiki_host::text::{align};
 use serde_json::json;
 
 use crate::{down, saved, up};

@@ -1,6 +1,7 @@
 //! The results of checks, as data and as text.
 
 use anyhow::{Result, ensure};
+use apimachinery::text::printable;
 use serde::Serialize;
 
 /// How a check ended.
@@ -74,11 +75,6 @@ impl Finding {
         let text = self.text();
         assert!(self.status == status && parts.iter().all(|part| text.contains(part)), "{text}");
     }
-}
-
-/// Messages quote other programs and machines, whose control characters must not reach a terminal.
-fn printable(text: &str) -> String {
-    text.chars().map(|it| if it.is_control() { it.escape_default().to_string() } else { it.to_string() }).collect()
 }
 
 /// The results of several checks.

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use kontiki_access::store_report::MemberReport;
-use kontiki_host::text::printable;
+use apimachinery::text::printable;
 use semver::Version;
 
 use crate::{

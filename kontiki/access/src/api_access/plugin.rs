@@ -20,7 +20,7 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use jiff::{SignedDuration, Timestamp};
-use kontiki_host::text::printable;
+use apimachinery::text::printable;
 use kontiki_pki::Pair;
 use kube::config::{ExecConfig, ExecInteractiveMode};
 use serde::Deserialize;

@@ -20,7 +20,8 @@ use kontiki_api::{
     volume_backup::parse_every,
 };
 use kontiki_backup::key::RecoveryKey;
-use kontiki_host::text::{age, align, printable};
+use apimachinery::text::printable;
+use kontiki_host::text::{age, align};
 use kontiki_master::BucketArgs;
 use kube::Resource as _;
 use serde_json::json;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kontiki_host::text::printable;
+use apimachinery::text::printable;
 use serde::Serialize;
 
 const MACHINES_MAX: usize = 100;

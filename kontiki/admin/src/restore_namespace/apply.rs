@@ -12,7 +12,7 @@ use apimachinery::view::{
 use http::Method;
 use kontiki_access::{api_access::Refusal, output::counted};
 use kontiki_api::{GROUP, volume_backup::annotation::RESTORED_FROM, volume_restore::VolumeRestore};
-use kontiki_host::text::printable;
+use apimachinery::text::printable;
 use kube::{Resource as _, ResourceExt as _};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};

@@ -13,7 +13,8 @@ use kontiki_api::{
     repository::{Catalog, Listed},
     snapshot::Snapshot,
 };
-use kontiki_host::text::{age, printable};
+use apimachinery::text::printable;
+use kontiki_host::text::{age};
 use serde_json::Value;
 
 use super::object::Names;

@@ -18,7 +18,8 @@ use kontiki_api::{
     volume_backup::annotation::RESTORED_FROM,
     volume_restore::{Mode, RestoredClaim, VolumeRestore, VolumeRestoreSpec},
 };
-use kontiki_host::text::{align, printable};
+use apimachinery::text::printable;
+use kontiki_host::text::{align};
 use serde_json::{Value, json};
 
 use super::{

@@ -14,7 +14,7 @@ use kontiki_backup::{
     key::RecoveryKey,
     location::{Access, Location, Storage},
 };
-use kontiki_host::text::printable;
+use apimachinery::text::printable;
 use serde_json::Value;
 use store::{View, mvccpb::KeyValue, snapshot::SnapshotSink, state_machine::StateMachine};
 

@@ -9,7 +9,8 @@ use kontiki_api::activity::Activity;
 use kontiki_api::repository::{Backup, Repository, STATE, State};
 use kontiki_api::volume_backup::{VolumeBackup, VolumeBackupPolicy, VolumeBackupSpec};
 use kontiki_api::{build, condition};
-use kontiki_host::text::{age, printable};
+use apimachinery::text::printable;
+use kontiki_host::text::{age};
 use kube::Resource as _;
 use serde_json::json;
 

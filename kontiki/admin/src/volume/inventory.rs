@@ -8,7 +8,8 @@ use client::storage::size_text;
 use jiff::Timestamp;
 use kontiki_access::output::{List, cell};
 use kontiki_api::local_storage::{DRIVER, DeletedVolume, Form, POOL, SNAPSHOT_PREFIX, Stored, TYPE, largest_volume};
-use kontiki_host::text::{align, printable};
+use apimachinery::text::printable;
+use kontiki_host::text::{align};
 use serde::Serialize;
 use serde_json::{Value, json};
 

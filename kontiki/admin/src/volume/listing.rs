@@ -16,7 +16,8 @@ use kontiki_api::{
     repository::{Backup, Listed, Repository},
     snapshot::Snapshot,
 };
-use kontiki_host::text::{align, printable};
+use apimachinery::text::printable;
+use kontiki_host::text::{align};
 use serde::Serialize;
 use serde_json::Value;
 

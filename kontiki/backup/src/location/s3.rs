@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, anyhow};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use jiff::Timestamp;
-use kontiki_host::text::printable;
+use apimachinery::text::printable;
 use object_store::{
     GetOptions, GetRange, MultipartUpload, ObjectMeta, ObjectStore as _, ObjectStoreExt as _, RetryConfig,
     StaticCredentialProvider,

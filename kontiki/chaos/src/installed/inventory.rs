@@ -14,7 +14,8 @@ use kontiki_access::{
     routes::STATUS_PATH,
     store_report::{MemberReport, Role, StoreReport},
 };
-use kontiki_host::{machine::check_name, text::printable};
+use apimachinery::text::printable;
+use kontiki_host::{machine::check_name};
 use serde_json::Value;
 
 use crate::{faults::filter::EXPIRY_MARGIN, usage::Usage};
