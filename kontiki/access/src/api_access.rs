@@ -20,6 +20,7 @@ use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::TlsConnector;
 use tokio_util::sync::CancellationToken;
 
+pub use plugin::Plugin;
 pub use transport::Transport;
 
 /// For TCP and TLS together: the kernel of a paused master still accepts connections.
@@ -38,6 +39,8 @@ pub struct ApiAccess {
     pub identity: Option<Pair>,
     /// A bearer token.
     pub token: Option<String>,
+    /// The credential plugin that has given the certificate or the token, and renews it.
+    pub plugin: Option<Arc<Plugin>>,
 }
 
 /// A master's response with a status other than 2xx.
@@ -71,10 +74,8 @@ impl ApiAccess {
     }
 
     /// A copy with the credentials for the next request. If they came from a credential plugin and are stale, it runs again.
-    ///
-    /// Keep the original for later requests: the copy is not renewed.
     pub async fn current(&self) -> Result<Self> {
-        let Some(plugin) = plugin::find(self) else { return Ok(self.clone()) };
+        let Some(plugin) = self.plugin.clone() else { return Ok(self.clone()) };
         let plugin::Credential { token, identity } = plugin.credential().await?;
         Ok(Self { token, identity, ..self.clone() })
     }
@@ -82,7 +83,7 @@ impl ApiAccess {
     /// Tells the credential plugin, if there is one, that a master has rejected its credential.
     fn note_status(&self, code: StatusCode) {
         if code == StatusCode::UNAUTHORIZED
-            && let Some(plugin) = plugin::find(self)
+            && let Some(plugin) = &self.plugin
         {
             plugin.reject();
         }
@@ -90,7 +91,7 @@ impl ApiAccess {
 
     /// The message for a response with the status 401. `owner` says whose credentials these are, and `message` is the master's.
     pub fn explain_rejection(&self, owner: &str, message: &str) -> String {
-        let (what, fix) = match (plugin::find(self), &self.token) {
+        let (what, fix) = match (&self.plugin, &self.token) {
             (Some(_), _) => {
                 ("credential", "sign in again, and check that the masters trust the issuer of its credential plugin")
             }
@@ -224,7 +225,7 @@ mod tests {
     #[test]
     fn a_rejection_names_the_owner_and_the_fix_but_not_the_token() {
         let token = Some("secret".to_owned());
-        let mut access = ApiAccess { servers: Vec::new(), authority: String::new(), identity: None, token };
+        let mut access = ApiAccess { servers: Vec::new(), authority: String::new(), identity: None, token, plugin: None };
         assert_eq!(
             access.explain_rejection("user \"ann\" in config", "Unauthorized"),
             "the token of user \"ann\" in config was rejected (Unauthorized): it may have expired or be for another cluster, \

@@ -151,6 +151,7 @@ impl Connection {
                 authority: Pair::load(&dir.join("pki"), "cluster-ca")?.cert,
                 identity: Some(Pair::load(&dir.join("pki"), "admin")?),
                 token: None,
+                plugin: None,
             }),
             Self::Remote(access) => Ok(access.clone()),
         }

@@ -178,7 +178,7 @@ impl Merged {
         let token = file(&user.token_file)?.or(user.token.map(|token| token.expose_secret().to_owned()));
         let token = token.map(|token| token.trim().to_owned()).filter(|token| !token.is_empty());
         let authority = authority(cluster)?.context("the cluster has no certificate-authority")?;
-        let access = ApiAccess { servers, authority, identity, token };
+        let access = ApiAccess { servers, authority, identity, token, plugin: None };
         let Some(mut exec) = exec else { return Ok(access) };
         ensure!(
             access.identity.is_none() && access.token.is_none(),

@@ -40,7 +40,7 @@ fn access(dir: &Path, node: &Node) -> Result<ApiAccess> {
     let masters = known_masters::all(dir, node)?;
     let (servers, certificates) = (masters.iter().map(|it| format!("https://{it}")), Certificates::load(dir)?);
     let (authority, identity) = (certificates.trust.authorities, Some(certificates.client));
-    Ok(ApiAccess { servers: servers.collect(), authority, identity, token: None })
+    Ok(ApiAccess { servers: servers.collect(), authority, identity, token: None, plugin: None })
 }
 
 pub(crate) struct NodeLink {

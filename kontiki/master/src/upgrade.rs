@@ -70,6 +70,7 @@ fn access_to_peers(dir: &Path, keys: &Keys) -> Result<ApiAccess> {
         authority: keys.cluster_bundle(),
         identity: Some(Pair::load(&dir.join("pki"), "admin")?),
         token: None,
+        plugin: None,
     })
 }
 

@@ -1,8 +1,7 @@
 //! Runs a kubeconfig's exec credential plugin, such as kubelogin, as `client.authentication.k8s.io` defines it.
 //!
-//! [`start`] runs the plugin once, and puts its token or certificate into an [`ApiAccess`]. Before each request, [`find`] leads from
-//! that access back to the plugin, and [`Plugin::credential`] runs it again if the credential has expired or a master has rejected it.
-//! The released `ApiAccess` has no field for a plugin, so the plugins of a process are listed here by their first credential.
+//! [`start`] runs the plugin once, and puts it with its token or certificate into an [`ApiAccess`]. Before each request,
+//! [`Plugin::credential`] runs it again if the credential has expired or a master has rejected it.
 //!
 //! One run serves all requests that wait for it, and goes on if they give up, because a person may be logging in. For the same reason
 //! a run has no timeout. After a failure or a rejection, the plugin runs at most once in [`RETRY_PAUSE`]. No error quotes its output.
@@ -32,13 +31,11 @@ const API_VERSIONS: [&str; 2] = ["client.authentication.k8s.io/v1", "client.auth
 const OUTPUT_BYTES_MAX: u64 = 1 << 20;
 const RETRY_PAUSE: SignedDuration = SignedDuration::from_secs(5);
 
-/// A command adds one entry each time it reads its kubeconfig.
-static STARTED: parking_lot::Mutex<Vec<Arc<Plugin>>> = parking_lot::Mutex::new(Vec::new());
-
-pub(super) struct Plugin {
+/// A credential plugin, with the outcome of its last run.
+pub struct Plugin {
     config: ExecConfig,
-    /// What [`start`] returned.
-    first: ApiAccess,
+    /// The cluster's CAs, against which a certificate's expiry is read.
+    authority: String,
     /// It is locked while the plugin runs.
     last: Arc<tokio::sync::Mutex<Run>>,
 }
@@ -76,17 +73,8 @@ struct ExecCredentialStatus {
 pub(crate) fn start(config: ExecConfig, access: ApiAccess) -> Result<ApiAccess> {
     let run = Run::new(&config, &access.authority);
     let Credential { token, identity } = run.outcome.clone().map_err(anyhow::Error::msg)?;
-    let first = ApiAccess { token, identity, ..access };
-    STARTED.lock().push(Arc::new(Plugin { config, first: first.clone(), last: Arc::new(run.into()) }));
-    Ok(first)
-}
-
-/// The plugin that gave `access` its credential, if one did.
-pub(super) fn find(access: &ApiAccess) -> Option<Arc<Plugin>> {
-    let is_same = |first: &ApiAccess| {
-        first.authority == access.authority && first.token == access.token && first.has_certificate_of(access)
-    };
-    STARTED.lock().iter().rfind(|plugin| is_same(&plugin.first)).cloned()
+    let plugin = Plugin { config, authority: access.authority.clone(), last: Arc::new(run.into()) };
+    Ok(ApiAccess { token, identity, plugin: Some(Arc::new(plugin)), ..access })
 }
 
 impl Plugin {
@@ -96,7 +84,7 @@ impl Plugin {
         if last.stale_at <= apimachinery::clock::now() {
             let plugin = self.clone();
             // On the runtime's blocking pool, an unfinished login would keep the command from ending.
-            std::thread::spawn(move || *last = Run::new(&plugin.config, &plugin.first.authority));
+            std::thread::spawn(move || *last = Run::new(&plugin.config, &plugin.authority));
             last = self.last.clone().lock_owned().await;
         }
         last.outcome.clone().map_err(anyhow::Error::msg)

@@ -330,7 +330,7 @@ mod tests {
         .unwrap()
         .0)
             .clone();
-        let access = ApiAccess { servers: Vec::new(), authority, identity: Some(pair), token: None };
+        let access = ApiAccess { servers: Vec::new(), authority, identity: Some(pair), token: None, plugin: None };
         let now = apimachinery::clock::since_epoch();
         for time in [Duration::ZERO, now, now + Duration::from_secs(400 * 86_400)] {
             config.time_provider = Arc::new(Clock(time));

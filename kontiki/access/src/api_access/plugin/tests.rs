@@ -130,7 +130,7 @@ async fn presented(client: &kube::Client) -> kube::Result<String> {
 
 /// Makes the last run look as if it had ended [`RETRY_PAUSE`] earlier.
 async fn skip_pause(access: &ApiAccess) {
-    let plugin = find(access).unwrap();
+    let plugin = access.plugin.clone().unwrap();
     let mut last = plugin.last.lock().await;
     last.ended -= RETRY_PAUSE;
     last.stale_at -= RETRY_PAUSE;
@@ -176,7 +176,7 @@ async fn a_rejected_token_is_replaced_and_a_failed_plugin_is_tried_again() {
     fs::remove_file(site.dir.path().join("response")).unwrap();
     let error = presented(&client).await.unwrap_err().to_string();
     assert!(error.contains("has failed") && error.contains("log in again"), "{error}");
-    let plugin = find(&access).unwrap();
+    let plugin = access.plugin.clone().unwrap();
     let last = plugin.last.lock().await;
     assert_eq!(last.stale_at, last.ended + RETRY_PAUSE);
     drop(last);
