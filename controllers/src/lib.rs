@@ -58,7 +58,6 @@
 pub mod acme;
 mod address_pool;
 pub mod attach_detach;
-pub mod cidr;
 pub mod cluster_role_aggregation;
 pub mod cron_job;
 pub mod csr_cleaner;

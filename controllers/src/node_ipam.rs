@@ -3,11 +3,11 @@
 //! It picks the lowest CIDR that is free in the cache. If the cache lags, the API server refuses a CIDR that another node
 //! has, and the node is tried again. Simulated nodes get none, so that they leave the range to real ones.
 
+use apimachinery::cidr::Cidr;
 use client::{Key, simulated};
 use k8s_openapi::api::core::v1::Node;
 use serde_json::json;
 
-use crate::cidr::Cidr;
 use crate::framework::caches::resources::NODES;
 use crate::framework::plan::{Action, Plan, warning};
 use crate::framework::{Context, Controller, Item, Watch, itself};
@@ -39,7 +39,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
         return plan;
     }
     let parts: Option<Vec<Cidr>> =
-        view.cluster_cidrs.iter().map(|(range, prefix)| range.first_free(*prefix, view.taken)).collect();
+        view.cluster_cidrs.iter().map(|(range, prefix)| first_free(*range, *prefix, view.taken)).collect();
     let Some(parts) = parts else {
         let about = meta::reference("v1", "Node", &view.node.metadata);
         let message = "no part of the cluster's pod address range is free: delete nodes that are gone, or set spec.podCIDR of this node";
@@ -52,6 +52,19 @@ pub fn reconcile(view: &View<'_>) -> Plan {
     let patch = json!({"spec": {"podCIDR": values.first(), "podCIDRs": values}});
     plan.request(Action::patch(NODES, key, patch));
     plan
+}
+
+/// The lowest part of `range` with this prefix length that overlaps with none of `taken`.
+fn first_free(range: Cidr, prefix: u8, taken: &[Cidr]) -> Option<Cidr> {
+    let mut taken = taken.to_vec();
+    taken.sort_unstable_by_key(Cidr::address);
+    let mut taken = taken.into_iter().peekable();
+    let is_free = |part: &Cidr| {
+        // A range that lies wholly before this part lies before all later ones.
+        while taken.next_if(|other| other.address() < part.address() && !other.overlaps(*part)).is_some() {}
+        taken.peek().is_none_or(|other| !other.overlaps(*part))
+    };
+    range.subnets(prefix).find(is_free)
 }
 
 fn needs_cidr(node: &Node) -> bool {
@@ -70,8 +83,34 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
 mod tests {
     use expect_test::expect;
 
-    use super::CONTROLLER;
+    use super::{CONTROLLER, Cidr, first_free};
     use crate::testing::{caches, check, plan_for};
+
+    #[test]
+    fn the_lowest_free_part_is_found() {
+        for (range, prefix, taken, expect) in [
+            ("10.244.0.0/16", 24, vec![], Some("10.244.0.0/24")),
+            ("10.244.0.0/16", 24, vec!["10.244.0.0/24", "10.244.1.0/24"], Some("10.244.2.0/24")),
+            ("10.244.0.0/16", 24, vec!["10.244.0.0/25"], Some("10.244.1.0/24")),
+            ("10.244.0.0/24", 24, vec!["10.244.0.0/24"], None),
+            ("10.244.0.0/16", 24, vec!["10.244.4.0/24", "10.244.1.0/24", "10.244.0.0/22"], Some("10.244.5.0/24")),
+            ("10.244.0.0/16", 24, vec!["10.244.0.128/25", "10.1.0.0/24", "10.244.2.0/24"], Some("10.244.1.0/24")),
+            ("10.244.0.0/24", 16, vec![], None),
+            ("fd00::/56", 64, vec!["fd00::/64"], Some("fd00:0:0:1::/64")),
+            ("fd00::/56", 64, vec!["10.0.0.0/8"], Some("fd00::/64")),
+        ] {
+            let taken: Vec<Cidr> = taken.iter().map(|text| text.parse().unwrap()).collect();
+            let found = first_free(range.parse().unwrap(), prefix, &taken);
+            assert_eq!(found.map(|cidr| cidr.to_string()).as_deref(), expect, "{range} {prefix} {taken:?}");
+        }
+    }
+
+    #[test]
+    fn a_range_of_eleven_bits_serves_five_thousand_nodes() {
+        let range: Cidr = "10.128.0.0/11".parse().unwrap();
+        let taken: Vec<Cidr> = range.subnets(24).take(4999).collect();
+        assert_eq!(first_free(range, 24, &taken).unwrap().to_string(), "10.147.135.0/24");
+    }
 
     #[test]
     fn a_node_gets_the_lowest_free_part() {

@@ -5,11 +5,12 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
+use apimachinery::cidr::Cidr;
 use client::built_in::Disabled;
 use tokio::sync::watch;
 
 use super::caches::Renewals;
-use crate::{address_pool, cidr::Cidr};
+use crate::address_pool;
 
 pub(crate) mod acme;
 pub(crate) mod helm;

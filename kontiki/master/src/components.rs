@@ -127,12 +127,9 @@ impl Assembly<'_> {
             unobserved_node_grace: Some(args.node_monitor_grace_period.unwrap_or(KUBERNETES_GRACE)),
             terminated_pod_gc_threshold: Some(args.terminated_pod_gc_threshold),
             disabled: args.disabled(),
+            cluster_cidrs: ranges::pods(&master.settings)?,
             ..controllers::Options::default()
         };
-        for (range, node_prefix) in ranges::pods(&master.settings)? {
-            let range = controllers::cidr::Cidr { address: range.address(), prefix: range.prefix() };
-            options.cluster_cidrs.push((range, node_prefix));
-        }
         options.load_balancer.pool = pool;
         options.load_balancer.master_ports = vec![master.ports.api, master.ports.client, master.ports.peer];
         options.has_backup_location = args.backup.destination().is_some();

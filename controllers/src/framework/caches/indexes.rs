@@ -1,5 +1,6 @@
 //! Indexes of pods and nodes, so that a reconcile reads what concerns it and not the whole cluster.
 
+use apimachinery::cidr::Cidr;
 use client::Resource;
 use client::cache::{Entry, Terms};
 use k8s_openapi::api::core::v1::Node;
@@ -8,7 +9,6 @@ use super::resources::{NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS
 use super::{
     Cached, Caches, Digest, decode, devices, load_balancers, local_volumes, references, storage, storage_tasks,
 };
-use crate::cidr::Cidr;
 use crate::meta::{self, Strings};
 use crate::node_health;
 
