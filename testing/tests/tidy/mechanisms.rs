@@ -27,6 +27,21 @@ fn http_connections_are_opened_in_one_place() {
 }
 
 #[test]
+fn http_requests_are_not_written_by_hand() {
+    // The demo image's program uses only the standard library.
+    let found = uses(&[" HTTP/1.0\\r\\n", " HTTP/1.1\\r\\n"], &["node-agent/demo"]);
+    complain("send the request with `http1` of client/base", &found);
+}
+
+#[test]
+fn files_become_text_in_one_place() {
+    // Manifests that were joined have further byte order marks within their text.
+    let mut found = uses(&["\\u{feff}", "from_utf16", "encoding_rs"], &["apimachinery/src/text.rs"]);
+    found.retain(|line| !line.starts_with("client/src/manifests/documents.rs") && !line.starts_with("api/src/round_trip.rs"));
+    complain("read the file with `read` or `decode` of apimachinery/src/text.rs", &found);
+}
+
+#[test]
 fn kubeconfigs_are_parsed_in_one_place() {
     let found = uses(&["Kubeconfig::from_yaml", "Kubeconfig::read_from", "[\"current-context\"]"], &["client/base"]);
     complain("parse the file with `kubeconfig::parse` of client/base", &found);

@@ -152,7 +152,7 @@ impl Applications {
             record += 1;
             let acknowledged = acknowledged.clone();
             Some(async move {
-                requests::http(TcpSocket::new_v4()?, database, &format!("PUT /{record}")).await?;
+                requests::http(TcpSocket::new_v4()?, database, Method::PUT, &format!("/{record}")).await?;
                 acknowledged.lock().insert(record);
                 Ok(())
             })
@@ -284,7 +284,7 @@ impl Applications {
     pub(crate) async fn finish(self) -> Observed {
         let requests = self.loads.into_iter().map(Load::finish).collect();
         let acknowledged = self.acknowledged.lock().clone();
-        let list = async || requests::http(TcpSocket::new_v4()?, self.addresses.database, "GET /").await;
+        let list = async || requests::http(TcpSocket::new_v4()?, self.addresses.database, Method::GET, "/").await;
         let stored = until(async || timeout(LIST_TIMEOUT, list()).await?).await.map_err(|error| format!("{error:#}"));
         // A record without its semicolon was torn by a crash.
         let stored = stored.map(|text| text.lines().filter_map(|line| line.strip_suffix(';')?.parse().ok()).collect());

@@ -16,13 +16,13 @@ use apimachinery::view::{
 };
 use client::built_in::Component;
 use futures_util::FutureExt;
-use http::Method;
+use http::{Method, Request, StatusCode, header};
+use http_body_util::{BodyExt as _, Limited};
 use kontiki_access::cluster::Cluster;
 use kontiki_local_cluster::up::Settings;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
     task::JoinSet,
     time::{MissedTickBehavior, sleep, timeout},
@@ -45,7 +45,7 @@ const PERIOD: Duration = Duration::from_millis(20);
 /// A request that takes longer has failed.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Enough for the database's records of several days.
-const RESPONSE_BYTES_MAX: u64 = 1 << 28;
+const RESPONSE_BYTES_MAX: usize = 1 << 28;
 /// So many requests in a row show that every pod on the way serves.
 const STEADY: usize = 50;
 const ROUTE_CHANGES: usize = 1000;
@@ -221,20 +221,24 @@ async fn send(address: IpAddr, samples: Arc<Mutex<Vec<Sample>>>, stop: Cancellat
 
 /// A GET that a pod of the demo image has to answer in full.
 async fn get(address: IpAddr, host: &str) -> Result<()> {
-    let request = async { exchange(TcpStream::connect(SocketAddr::new(address, 80)).await?, "GET /", host).await };
+    let request = async { exchange(TcpStream::connect(SocketAddr::new(address, 80)).await?, Method::GET, "/", host).await };
     let response = timeout(REQUEST_TIMEOUT, request).await.context("no response")??;
     ensure!(response.contains("\nclient: "), "an incomplete response");
     Ok(())
 }
 
-/// The whole of a response with status 200. `request` is a method and a path.
-pub(super) async fn exchange(mut stream: TcpStream, request: &str, host: &str) -> Result<String> {
-    stream.write_all(format!("{request} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n").as_bytes()).await?;
-    let mut response = String::new();
-    stream.take(RESPONSE_BYTES_MAX).read_to_string(&mut response).await?;
-    let status = response.lines().next().unwrap_or("an empty response");
-    ensure!(status.starts_with("HTTP/1.1 200"), "{status}");
-    Ok(response)
+/// The body of a response with status 200.
+pub(super) async fn exchange(stream: TcpStream, method: Method, path: &str, host: &str) -> Result<String> {
+    let (mut sender, connection) = client_base::http1::handshake(stream).await?;
+    let _connection = AbortOnDropHandle::new(connection);
+
+    let request = Request::builder().method(method).uri(path);
+    let request = request.header(header::HOST, host).header(header::CONNECTION, "close").body(String::new())?;
+    let response = sender.send_request(request).await?;
+    ensure!(response.status() == StatusCode::OK, "status {}", response.status());
+
+    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await.map_err(anyhow::Error::from_boxed)?;
+    Ok(String::from_utf8(body.to_bytes().into())?)
 }
 
 fn is_back(pod: Pod<'_>, rebooted: &[String], cut: jiff::Timestamp) -> bool {

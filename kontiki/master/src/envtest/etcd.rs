@@ -2,10 +2,9 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use anyhow::{Context as _, Result};
-use axum::{Router, routing::get};
+use anyhow::{Context as _, Result, ensure};
+use axum::{Router, body::Body, routing::get};
 use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpListener, TcpStream},
     time::timeout,
 };
@@ -41,10 +40,13 @@ pub async fn run(args: EtcdArgs) -> Result<()> {
 
 /// Asks the process at `address` for its data directory. envtest keeps that when a test restarts the API server.
 pub(super) async fn data_dir(address: &str) -> Result<PathBuf> {
-    let mut response = String::new();
-    let mut stream = TcpStream::connect(address).await?;
-    stream.write_all(format!("GET {DATA_DIR} HTTP/1.0\r\n\r\n").as_bytes()).await?;
-    timeout(Duration::from_secs(10), stream.take(8192).read_to_string(&mut response)).await??;
-    let found = response.split_once("\r\n\r\n").filter(|(head, _)| head.starts_with("HTTP/1.0 200"));
-    Ok(found.context("it names no data directory")?.1.into())
+    let ask = async {
+        let (mut sender, _) = client_base::http1::handshake(TcpStream::connect(address).await?).await?;
+        let request = http::Request::get(DATA_DIR).header(http::header::HOST, address).body(String::new())?;
+        let response = sender.send_request(request).await?;
+        ensure!(response.status().is_success(), "it names no data directory");
+        let body = axum::body::to_bytes(Body::new(response.into_body()), 8192).await?;
+        anyhow::Ok(String::from_utf8(body.into())?)
+    };
+    Ok(timeout(Duration::from_secs(10), ask).await??.into())
 }

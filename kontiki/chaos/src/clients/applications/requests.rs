@@ -6,6 +6,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
+use http::Method;
 use kontiki_host::process::Process;
 use tokio::{
     net::{TcpSocket, UdpSocket},
@@ -19,14 +20,9 @@ const DNS_HEADER_BYTES: usize = 12;
 /// Type A, class IN.
 const A_IN: [u8; 4] = [0, 1, 0, 1];
 
-/// The body of a response with status 200. `request` is a method and a path.
-pub(super) async fn http(socket: TcpSocket, address: IpAddr, request: &str) -> Result<String> {
-    http_at(socket, SocketAddr::new(address, 80), request).await
-}
-
-async fn http_at(socket: TcpSocket, address: SocketAddr, request: &str) -> Result<String> {
-    let response = exchange(socket.connect(address).await?, request, HOST).await?;
-    Ok(response.split_once("\r\n\r\n").context("a response without a body")?.1.to_owned())
+/// The body of a response with status 200.
+pub(super) async fn http(socket: TcpSocket, address: IpAddr, method: Method, path: &str) -> Result<String> {
+    exchange(socket.connect(SocketAddr::new(address, 80)).await?, method, path, HOST).await
 }
 
 /// Asks the web server, and gives the worker whose pod responded.
@@ -36,7 +32,7 @@ pub(super) async fn web(socket: TcpSocket, address: IpAddr) -> Result<String> {
 
 /// The same at another port than 80.
 pub(super) async fn web_at(socket: TcpSocket, address: SocketAddr) -> Result<String> {
-    let body = http_at(socket, address, "GET /").await?;
+    let body = exchange(socket.connect(address).await?, Method::GET, "/", HOST).await?;
     let field = |name: &str| body.lines().find_map(|line| line.strip_prefix(name));
     let (version, worker) = field("version: ").zip(field("pod: ")).context("an incomplete response")?;
     ensure!(version == VERSION, "the pod on {worker} has the variables {version:?} instead of {VERSION:?}");

@@ -2,109 +2,92 @@
 
 use std::{
     collections::BTreeMap,
-    io::{self, BufRead, BufReader, Read, Write as _},
-    net::{TcpStream, ToSocketAddrs as _},
-    time::{Duration, Instant},
+    net::{SocketAddr, ToSocketAddrs as _},
+    time::Duration,
 };
 
-use anyhow::{Context as _, Result, anyhow, ensure};
-use http::{HeaderName, HeaderValue};
+use anyhow::{Context as _, Result, anyhow};
+use client_base::http1::{self, HeaderCase};
+use http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
+use http_body_util::BodyExt as _;
+use hyper::body::Body as _;
+use tokio::net::TcpStream;
 
-/// A response is read only so far.
-const RESPONSE_BYTES_MAX: u64 = 1 << 20;
+/// A body is read only so far.
+const BODY_BYTES_MAX: u64 = 512 << 10;
 
 /// A request that is ready to be sent.
 pub(super) struct Request {
     /// The host and port to connect to.
     authority: String,
-    text: String,
+    /// The path with the query.
+    target: String,
+    headers: HeaderMap,
 }
 
 impl Request {
-    /// Refuses a URL or a header that would not stay on its line.
-    pub(super) fn new(url: &str, headers: &BTreeMap<String, String>) -> Result<Self> {
-        ensure!(!url.contains(|it: char| it.is_whitespace() || it.is_control()), "http: write a space as %20");
-        let rest = url.trim_start_matches("http://");
-        let (host, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-        let path = path.trim_prefix('/');
-        let has_port = host.rsplit(']').next().is_some_and(|end| end.contains(':'));
+    /// Refuses a URL or a header that cannot be sent.
+    pub(super) fn new(url: &str, given: &BTreeMap<String, String>) -> Result<Self> {
+        let malformed = "http: write a URL like http://web:8080/path, and a space as %20";
+        let uri: Uri = url.parse().ok().context(malformed)?;
+        let host = uri.authority().context(malformed)?.as_str();
+        let has_port = uri.host() != Some(host);
         let authority = if has_port { host.to_owned() } else { format!("{host}:80") };
+        let target = uri.query().map_or_else(|| uri.path().to_owned(), |query| format!("{}?{query}", uri.path()));
 
-        let mut text = format!("GET /{path} HTTP/1.1\r\n");
-        for (name, value) in [("Host", host), ("User-Agent", "kontiki-chaos"), ("Connection", "close")] {
-            if !headers.keys().any(|given| given.eq_ignore_ascii_case(name)) {
-                text += &format!("{name}: {value}\r\n");
-            }
+        let mut headers = HeaderMap::new();
+        headers.insert(header::HOST, HeaderValue::from_str(host)?);
+        headers.insert(header::USER_AGENT, HeaderValue::from_static("kontiki-chaos"));
+        headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
+        for (name, value) in given {
+            let parsed = HeaderName::try_from(name).ok().zip(HeaderValue::from_bytes(value.as_bytes()).ok());
+            let (name, value) = parsed
+                .with_context(|| format!("headers: {name:?} needs a name without spaces, and a value of one line"))?;
+            headers.insert(name, value);
         }
-        for (name, value) in headers {
-            let is_valid = HeaderName::try_from(name).is_ok() && HeaderValue::from_bytes(value.as_bytes()).is_ok();
-            ensure!(is_valid, "headers: {name:?} needs a name without spaces, and a value of one line");
-            text += &format!("{name}: {value}\r\n");
-        }
-        Ok(Self { authority, text: text + "\r\n" })
+        Ok(Self { authority, target, headers })
     }
 
     /// Returns the response's status. The timeout is for connecting and reading together.
-    pub(super) fn send(&self, timeout: Duration) -> Result<u16> {
+    ///
+    /// All of it happens on the calling thread, whose namespaces decide which network and which resolver are used.
+    pub(super) fn send(self, timeout: Duration) -> Result<u16> {
         let authority = &self.authority;
         let address = authority.to_socket_addrs().with_context(|| format!("cannot resolve {authority}"))?.next();
         let address = address.with_context(|| format!("{authority} has no address"))?;
 
-        let began = Instant::now();
-        let mut stream =
-            TcpStream::connect_timeout(&address, timeout).with_context(|| format!("cannot connect to {address}"))?;
-        stream.set_write_timeout(Some(timeout))?;
-        stream.write_all(self.text.as_bytes())?;
-
-        let timed = Timed { stream, deadline: began + timeout };
-        let status = read_response(BufReader::new(timed.take(RESPONSE_BYTES_MAX)));
-        status.map_err(|why| match why.downcast_ref().map(io::Error::kind) {
-            Some(io::ErrorKind::WouldBlock) => anyhow!("no response within {timeout:?}"),
-            Some(_) => why.context("no response"),
-            None => why,
-        })
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let status = runtime.block_on(async { tokio::time::timeout(timeout, self.exchange(address)).await });
+        status.map_err(|_| anyhow!("no response within {timeout:?}"))?
     }
-}
 
-/// A connection whose reads end at a deadline.
-struct Timed {
-    stream: TcpStream,
-    deadline: Instant,
-}
+    /// Waits for the body that `Content-Length` announces. Any other body may be a stream without an end.
+    async fn exchange(self, address: SocketAddr) -> Result<u16> {
+        let stream = TcpStream::connect(address).await.with_context(|| format!("cannot connect to {address}"))?;
+        let (mut sender, connection) = http1::open(stream, HeaderCase::Title).await?;
+        tokio::spawn(connection);
 
-impl Read for Timed {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let rest = self.deadline.checked_duration_since(Instant::now()).filter(|rest| !rest.is_zero());
-        self.stream.set_read_timeout(Some(rest.ok_or(io::ErrorKind::WouldBlock)?))?;
-        self.stream.read(buffer)
-    }
-}
+        let mut request = http::Request::get(self.target).body(String::new())?;
+        *request.headers_mut() = self.headers;
+        let (head, mut body) = sender.send_request(request).await.context("no response")?.into_parts();
 
-/// Returns the status, once the body that `Content-Length` announces has come. Any other body may be a stream without an end.
-fn read_response(mut response: impl BufRead) -> Result<u16> {
-    let mut lines = response.by_ref().split(b'\n').map(|line| line.map(|it| String::from_utf8_lossy(&it).into_owned()));
-    let line = lines.next().context("the connection was closed without a response")??;
-    let status = line.split_whitespace().nth(1).and_then(|status| status.parse().ok());
-    let status = status.with_context(|| format!("not an HTTP response: {:.64}", line.trim_end()))?;
-
-    let mut length: u64 = 0;
-    for header in lines {
-        let header = header?;
-        let Some((name, value)) = header.split_once(':') else { break };
-        if name.eq_ignore_ascii_case("content-length") && !matches!(status, 204 | 304) {
-            length = value.trim().parse().unwrap_or(0);
+        let wanted = body.size_hint().exact().unwrap_or(0).min(BODY_BYTES_MAX);
+        let mut received = 0;
+        while received < wanted {
+            let frame = body.frame().await.and_then(Result::ok);
+            let frame = frame.with_context(|| format!("the body was cut off after {received} bytes"))?;
+            received += frame.data_ref().map_or(0, |data| data.len() as u64);
         }
+        Ok(head.status.as_u16())
     }
-
-    let wanted = length.min(RESPONSE_BYTES_MAX / 2);
-    let received = io::copy(&mut response.take(wanted), &mut io::sink())?;
-    ensure!(received == wanted, "the body was cut off after {received} of {length} bytes");
-    Ok(status)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::net::TcpListener;
+    use std::{
+        io::{Read as _, Write as _},
+        net::TcpListener,
+    };
 
     use super::*;
 
@@ -115,6 +98,7 @@ mod tests {
             ("HTTP/1.1 503\r\n\r\n", Some(503)),
             ("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok", Some(200)),
             ("HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nok", None),
+            ("HTTP/1.1 204 No Content\r\nContent-Length: 3\r\n\r\n", Some(204)),
             ("", None),
             ("SSH-2.0\r\n", None),
         ] {
@@ -136,9 +120,9 @@ mod tests {
         let request = |url, name: &str, value: &str| Request::new(url, &[(name.to_owned(), value.to_owned())].into());
         let sent = request("http://[::1]/a?b", "host", "shop.test").unwrap();
         assert_eq!(sent.authority, "[::1]:80");
-        assert!(sent.text.starts_with("GET /a?b ") && sent.text.ends_with("\r\nhost: shop.test\r\n\r\n"));
-        assert!(!sent.text.contains("::1"));
-        assert!(request("http://a?b", "a", "b").unwrap().text.starts_with("GET /?b "));
+        assert_eq!(sent.target, "/a?b");
+        assert_eq!(Vec::from_iter(sent.headers.get_all("Host")), ["shop.test"]);
+        assert_eq!(request("http://a?b", "a", "b").unwrap().target, "/?b");
 
         for (url, name, value) in
             [("http://a", "a", "b\r\nc: d"), ("http://a", "a b", "c"), ("http://a/\r\n", "a", "b")]
