@@ -4,8 +4,8 @@ use linux::mountinfo;
 
 use crate::{findings::Finding, host::Host, system::has_openrc};
 
-/// The container runtime calls mount_setattr(2).
-const VERSION_MIN: (u32, u32) = (5, 12);
+/// The container runtime calls mount_setattr(2), and with cgroup v2 it ends a container through `cgroup.kill`.
+const VERSION_MIN: (u32, u32) = (5, 14);
 /// The namespaces of pods, with their kernel options. A local cluster without pods needs only the first.
 pub(crate) const NAMESPACES: [(&str, &str); 5] = [
     ("net", "CONFIG_NET_NS"),
@@ -157,8 +157,8 @@ mod tests {
             let (host, _dir) = fake(&[("/proc/sys/kernel/osrelease", release)]);
             version(&host)
         };
-        of("5.10.0-28-amd64\n").assert(Level::Failed, &["5.10.0-28", "boot Linux 5.12"]);
-        of("5.12\n").assert(Level::Ok, &[]);
+        of("5.13.0-28-amd64\n").assert(Level::Failed, &["5.13.0-28", "boot Linux 5.14"]);
+        of("5.14\n").assert(Level::Ok, &[]);
         of("6.1.0+rpt\n").assert(Level::Ok, &[]);
         of("").assert(Level::Failed, &["mount -t proc"]);
     }
