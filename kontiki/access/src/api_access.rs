@@ -6,6 +6,7 @@ mod transport;
 use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use apimachinery::text::printable;
 use apimachinery::view::{View as _, meta::v1::Status};
 use bytes::Bytes;
 use client::masters::SERVER_NAME;
@@ -13,7 +14,6 @@ use futures_util::future::join_all;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper::body::{Body, Incoming};
-use apimachinery::text::printable;
 use kontiki_pki::{Pair, Signed};
 use serde::de::DeserializeOwned;
 use tokio::{net::TcpStream, time::timeout};
@@ -225,7 +225,8 @@ mod tests {
     #[test]
     fn a_rejection_names_the_owner_and_the_fix_but_not_the_token() {
         let token = Some("secret".to_owned());
-        let mut access = ApiAccess { servers: Vec::new(), authority: String::new(), identity: None, token, plugin: None };
+        let mut access =
+            ApiAccess { servers: Vec::new(), authority: String::new(), identity: None, token, plugin: None };
         assert_eq!(
             access.explain_rejection("user \"ann\" in config", "Unauthorized"),
             "the token of user \"ann\" in config was rejected (Unauthorized): it may have expired or be for another cluster, \

@@ -6,6 +6,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use apimachinery::text::printable;
 use clap::{Args, Subcommand};
 use http::Method;
 use kontiki_access::{
@@ -19,7 +20,6 @@ use kontiki_backup::{
     key::RecoveryKey,
     location::{Access, Location},
 };
-use apimachinery::text::printable;
 use kontiki_host::text::{age, align};
 use kontiki_master::{BACKUPS_DIR, BucketArgs, MasterArgs};
 use kontiki_pki::{master_key, records};

@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
+use apimachinery::text::printable;
 use kontiki_access::objects::Node;
 use kontiki_api::node_network::PathKind;
-use apimachinery::text::printable;
 use serde::Serialize;
 
 /// How many paths or nodes a line names.

@@ -15,8 +15,8 @@ mod upgrade;
 use std::{future::Future, pin::Pin, time::Duration};
 
 use anyhow::Result;
-use kontiki_access::{api_access::ApiAccess, connection::Connection};
 use apimachinery::text::printable;
+use kontiki_access::{api_access::ApiAccess, connection::Connection};
 use kontiki_preflight::{Finding, Level};
 use serde::Serialize;
 

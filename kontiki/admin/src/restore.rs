@@ -10,6 +10,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use apimachinery::text::printable;
 use apimachinery::view::{View as _, core::v1::ConfigMap};
 use kontiki_access::{output::counted, store_report};
 use kontiki_backup::{
@@ -19,11 +20,7 @@ use kontiki_backup::{
     name::Entry,
 };
 use kontiki_config::Config;
-use apimachinery::text::printable;
-use kontiki_host::{
-    files,
-    text::{age},
-};
+use kontiki_host::{files, text::age};
 use kontiki_master::MasterArgs;
 use kontiki_pki::{
     identity::{Master, Settings},

@@ -7,6 +7,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
+use apimachinery::text::printable;
 use apimachinery::view::metadata;
 use clap::Args;
 use http::Method;
@@ -20,7 +21,6 @@ use kontiki_api::{
     snapshot::Snapshot,
 };
 use kontiki_backup::{location::Location, restic::Repository};
-use apimachinery::text::printable;
 use kontiki_master::BucketArgs;
 use serde::Deserialize;
 use serde_json::{Value, json};

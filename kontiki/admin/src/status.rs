@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
 use anyhow::{Context as _, Result, anyhow};
+use apimachinery::text::printable;
 use clap::Args;
 use kontiki_access::{
     backup_report::BackupReport,
@@ -13,12 +14,7 @@ use kontiki_access::{
     store_report::{self, MemberReport, Role, StoreReport},
     target::Target,
 };
-use apimachinery::text::printable;
-use kontiki_host::{
-    flags::long_duration,
-    release,
-    text::{align},
-};
+use kontiki_host::{flags::long_duration, release, text::align};
 use kontiki_upgrade::summary::Verdict;
 use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout};

@@ -1,14 +1,14 @@
 //! `kontiki store status`: every member of the store in one table.
 
 use anyhow::Result;
+use apimachinery::text::printable;
 use clap::{Args, Subcommand};
 use kontiki_access::{
     connection::{Connection, TargetArgs},
     output::Output,
     store_report::MemberReport,
 };
-use apimachinery::text::printable;
-use kontiki_host::text::{align};
+use kontiki_host::text::align;
 
 /// Flags of `kontiki store`.
 #[derive(Args, Clone, Debug)]

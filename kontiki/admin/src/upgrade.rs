@@ -7,6 +7,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
+use apimachinery::text::printable;
 use apimachinery::view::{View as _, core::v1::Node, metadata};
 use clap::{Arg, ArgGroup, Args};
 use kontiki_access::{
@@ -15,7 +16,6 @@ use kontiki_access::{
     output::OutputArgs,
     store_report::MemberReport,
 };
-use apimachinery::text::printable;
 use kontiki_host::{flags::long_duration, release};
 use kontiki_upgrade::{
     old_masters,

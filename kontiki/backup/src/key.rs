@@ -2,11 +2,7 @@
 
 #![allow(deprecated, reason = "the `age` command reads post-quantum keys only in its newest versions")]
 
-use std::{
-    fs::File,
-    io,
-    path::Path,
-};
+use std::{fs::File, io, path::Path};
 
 use age::{secrecy::ExposeSecret as _, x25519::Identity};
 use anyhow::{Context as _, Result, anyhow, ensure};
@@ -49,7 +45,8 @@ impl RecoveryKey {
             true => apimachinery::text::read(io::stdin(), FILE_MIB_MAX),
             false => File::open(path).and_then(|file| apimachinery::text::read(file, FILE_MIB_MAX)),
         };
-        let text = text.map_err(|error| anyhow!("cannot read the recovery key {}: {error}; {WHICH_FILE}", path.display()))?;
+        let text =
+            text.map_err(|error| anyhow!("cannot read the recovery key {}: {error}; {WHICH_FILE}", path.display()))?;
         Self::parse(&text).with_context(|| format!("{} is no recovery key", path.display()))
     }
 

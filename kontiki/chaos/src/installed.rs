@@ -11,12 +11,12 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use apimachinery::text::printable;
 use kontiki_access::{
     api_access::ApiAccess,
     connection::{Connection, TargetArgs},
 };
-use apimachinery::text::printable;
-use kontiki_host::{shutdown};
+use kontiki_host::shutdown;
 use tokio::{
     io::AsyncWriteExt as _,
     process::Command,

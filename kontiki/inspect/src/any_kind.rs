@@ -4,6 +4,7 @@ use std::{borrow::Cow, time::Duration};
 
 use anyhow::Result;
 pub(crate) use apimachinery::percent::encode;
+use apimachinery::text::printable;
 use apimachinery::view::{List, UnstructuredList, View as _, meta::v1::Status};
 use bytes::Bytes;
 use client::Masters;
@@ -15,7 +16,6 @@ use kontiki_access::{
     connection::{Connection, TargetArgs},
     kubeconfig::{self as load, Merged},
 };
-use apimachinery::text::printable;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 

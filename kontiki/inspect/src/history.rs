@@ -3,9 +3,9 @@
 use std::io::IsTerminal as _;
 
 use anyhow::Result;
+use apimachinery::text::printable;
 use apimachinery::view::{View as _, core::v1::Secret};
 use kontiki_access::output::Output;
-use apimachinery::text::printable;
 use serde::Serialize;
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;

@@ -7,12 +7,12 @@ use std::pin::Pin;
 
 use anyhow::Result;
 use apimachinery::codec::json;
+use apimachinery::text::printable;
 use futures_util::{StreamExt as _, stream};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use kontiki_access::{api_access::ApiAccess, output::Output};
 use kontiki_admin::problems::{self, Problems};
-use apimachinery::text::printable;
-use kontiki_host::text::{terminal_json};
+use kontiki_host::text::terminal_json;
 use serde::Serialize;
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;

@@ -7,14 +7,14 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use apimachinery::text::printable;
 use clap::{Args, Subcommand};
 use kontiki_access::{
     cluster::{Cluster, FolderArgs, clusters},
     output::Output,
 };
 use kontiki_admin::local_credentials::contexts;
-use apimachinery::text::printable;
-use kontiki_host::text::{align};
+use kontiki_host::text::align;
 use serde_json::json;
 
 use crate::{down, saved, up};

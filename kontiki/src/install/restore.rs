@@ -6,12 +6,12 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
+use apimachinery::text::printable;
 use kontiki_admin::restore::{Backup, FILES_DIR, prepare_dir};
 use kontiki_agent::AgentArgs;
 use kontiki_backup::key::RecoveryKey;
 use kontiki_config::Config;
-use apimachinery::text::printable;
-use kontiki_host::{machine};
+use kontiki_host::machine;
 use kontiki_master::ServerArgs;
 
 use super::{CONFIG_DIR, Plan, args::InstallArgs, shared_flags};

@@ -10,12 +10,12 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
+use apimachinery::text::printable;
 use kontiki_access::admin::MasterDir;
 use kontiki_admin::leave;
 use kontiki_agent::AgentArgs;
 use kontiki_config::{Config, Service};
-use apimachinery::text::printable;
-use kontiki_host::{files};
+use kontiki_host::files;
 use kontiki_local_cluster::down;
 use kontiki_master::{ServerArgs, leaving};
 use kontiki_pki::{identity::Node, join::token};

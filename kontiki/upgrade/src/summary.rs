@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use kontiki_access::store_report::MemberReport;
 use apimachinery::text::printable;
+use kontiki_access::store_report::MemberReport;
 use semver::Version;
 
 use crate::{

@@ -37,7 +37,9 @@ fn http_requests_are_not_written_by_hand() {
 fn files_become_text_in_one_place() {
     // Manifests that were joined have further byte order marks within their text.
     let mut found = uses(&["\\u{feff}", "from_utf16", "encoding_rs"], &["apimachinery/src/text.rs"]);
-    found.retain(|line| !line.starts_with("client/src/manifests/documents.rs") && !line.starts_with("api/src/round_trip.rs"));
+    found.retain(|line| {
+        !line.starts_with("client/src/manifests/documents.rs") && !line.starts_with("api/src/round_trip.rs")
+    });
     complain("read the file with `read` or `decode` of apimachinery/src/text.rs", &found);
 }
 

@@ -18,8 +18,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use jiff::{SignedDuration, Timestamp};
 use apimachinery::text::printable;
+use jiff::{SignedDuration, Timestamp};
 use kontiki_pki::Pair;
 use kube::config::{ExecConfig, ExecInteractiveMode};
 use serde::Deserialize;

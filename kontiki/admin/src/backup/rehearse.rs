@@ -6,6 +6,7 @@
 use std::{collections::BTreeSet, path::PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use apimachinery::text::printable;
 use clap::Args;
 use kontiki_access::{
     connection::{Connection, TargetArgs},
@@ -20,7 +21,6 @@ use kontiki_api::{
     volume_backup::parse_every,
 };
 use kontiki_backup::key::RecoveryKey;
-use apimachinery::text::printable;
 use kontiki_host::text::{age, align};
 use kontiki_master::BucketArgs;
 use kube::Resource as _;

@@ -198,7 +198,8 @@ mod tests {
 
     /// Without a report of the store, no request is sent.
     async fn survey(error: anyhow::Error, objects: impl Future<Output = Result<Problems>>) -> Survey {
-        let access = ApiAccess { servers: Vec::new(), authority: String::new(), identity: None, token: None, plugin: None };
+        let access =
+            ApiAccess { servers: Vec::new(), authority: String::new(), identity: None, token: None, plugin: None };
         let timeouts = Timeouts { request: Duration::ZERO, total: Duration::ZERO };
         Survey::of(&Connection::Remote(access), &Err(error), Some(objects), timeouts).await.unwrap()
     }

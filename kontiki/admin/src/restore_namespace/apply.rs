@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use apimachinery::text::printable;
 use apimachinery::view::{
     Unstructured, View as _,
     core::v1::{Namespace, ServiceAccount},
@@ -12,7 +13,6 @@ use apimachinery::view::{
 use http::Method;
 use kontiki_access::{api_access::Refusal, output::counted};
 use kontiki_api::{GROUP, volume_backup::annotation::RESTORED_FROM, volume_restore::VolumeRestore};
-use apimachinery::text::printable;
 use kube::{Resource as _, ResourceExt as _};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};

@@ -1,6 +1,7 @@
 //! Decides where each claim gets its data.
 
 use anyhow::{Context as _, anyhow, ensure};
+use apimachinery::text::printable;
 use apimachinery::{
     facts::class::storage_class_of,
     view::{Any, View as _, metadata, storage::v1::StorageClass},
@@ -13,8 +14,7 @@ use kontiki_api::{
     repository::{Catalog, Listed},
     snapshot::Snapshot,
 };
-use apimachinery::text::printable;
-use kontiki_host::text::{age};
+use kontiki_host::text::age;
 use serde_json::Value;
 
 use super::object::Names;

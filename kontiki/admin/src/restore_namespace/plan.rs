@@ -5,6 +5,7 @@ use std::{
     hash::{DefaultHasher, Hash as _, Hasher as _},
 };
 
+use apimachinery::text::printable;
 use apimachinery::view::{
     Any, List, Unstructured, View as _,
     apps::v1::Deployment,
@@ -18,8 +19,7 @@ use kontiki_api::{
     volume_backup::annotation::RESTORED_FROM,
     volume_restore::{Mode, RestoredClaim, VolumeRestore, VolumeRestoreSpec},
 };
-use apimachinery::text::printable;
-use kontiki_host::text::{align};
+use kontiki_host::text::align;
 use serde_json::{Value, json};
 
 use super::{

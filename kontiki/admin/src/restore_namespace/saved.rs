@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, fs::File, io};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use apimachinery::text::printable;
 use apimachinery::{
     codec::json::{VALUE_DEPTH, to_exact_value, to_value},
     view::metadata,
@@ -14,7 +15,6 @@ use kontiki_backup::{
     key::RecoveryKey,
     location::{Access, Location, Storage},
 };
-use apimachinery::text::printable;
 use serde_json::Value;
 use store::{View, mvccpb::KeyValue, snapshot::SnapshotSink, state_machine::StateMachine};
 

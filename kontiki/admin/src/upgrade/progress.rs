@@ -3,10 +3,10 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::{Context as _, Result, bail};
+use apimachinery::text::printable;
 use jiff::Timestamp;
 use kontiki_access::{connection::is_denied, output::cell};
-use apimachinery::text::printable;
-use kontiki_host::text::{align};
+use kontiki_host::text::align;
 use kontiki_upgrade::{
     plan::{Phase, ServiceState, Status},
     summary::Summary,

@@ -3,14 +3,14 @@
 //! Both work with the rights of a namespace's editor, through VolumeBackups.
 
 use anyhow::{Context as _, Result, bail};
+use apimachinery::text::printable;
 use apimachinery::view::{Any, metadata};
 use jiff::Timestamp;
 use kontiki_api::activity::Activity;
 use kontiki_api::repository::{Backup, Repository, STATE, State};
 use kontiki_api::volume_backup::{VolumeBackup, VolumeBackupPolicy, VolumeBackupSpec};
 use kontiki_api::{build, condition};
-use apimachinery::text::printable;
-use kontiki_host::text::{age};
+use kontiki_host::text::age;
 use kube::Resource as _;
 use serde_json::json;
 

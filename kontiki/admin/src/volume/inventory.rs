@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use apimachinery::text::printable;
 use apimachinery::{quantity::Quantity, view::View as _};
 use client::storage::size_text;
 use jiff::Timestamp;
 use kontiki_access::output::{List, cell};
 use kontiki_api::local_storage::{DRIVER, DeletedVolume, Form, POOL, SNAPSHOT_PREFIX, Stored, TYPE, largest_volume};
-use apimachinery::text::printable;
-use kontiki_host::text::{align};
+use kontiki_host::text::align;
 use serde::Serialize;
 use serde_json::{Value, json};
 

@@ -3,6 +3,7 @@
 //! Only administrators may do that. Others get what the cluster has recorded of one claim.
 
 use anyhow::{Context as _, Result};
+use apimachinery::text::printable;
 use apimachinery::view::metadata;
 use clap::Args;
 use kontiki_access::{
@@ -16,8 +17,7 @@ use kontiki_api::{
     repository::{Backup, Listed, Repository},
     snapshot::Snapshot,
 };
-use apimachinery::text::printable;
-use kontiki_host::text::{align};
+use kontiki_host::text::align;
 use serde::Serialize;
 use serde_json::Value;
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use apimachinery::text::printable;
 use apimachinery::view::{View as _, metadata};
 use client::claim_users::{User, WORKLOADS};
 use http::Method;
@@ -11,8 +12,7 @@ use kontiki_api::condition::{self, READY};
 use kontiki_api::repository::{Listed, Repository};
 use kontiki_api::snapshot::Snapshot;
 use kontiki_api::volume_restore::{Mode, RestoredClaim, Step, VolumeRestore, VolumeRestoreSpec};
-use apimachinery::text::printable;
-use kontiki_host::{shutdown};
+use kontiki_host::shutdown;
 use kube::{Resource as _, ResourceExt as _};
 use serde_json::{Value, json};
 use tokio::time::sleep;

@@ -5,12 +5,12 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use apimachinery::text::printable;
 use apimachinery::view::{View as _, metadata};
 use jiff::Timestamp;
 use kontiki_access::output::List;
 use kontiki_api::local_storage::{DeletedVolume, TRASH};
-use apimachinery::text::printable;
-use kontiki_host::text::{align};
+use kontiki_host::text::align;
 use serde::Serialize;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};

@@ -3,10 +3,10 @@
 use std::{error::Error, fmt, fs::File, io::Seek as _, ops::Range, sync::Arc};
 
 use anyhow::{Context as _, Result, anyhow};
+use apimachinery::text::printable;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use jiff::Timestamp;
-use apimachinery::text::printable;
 use object_store::{
     GetOptions, GetRange, MultipartUpload, ObjectMeta, ObjectStore as _, ObjectStoreExt as _, RetryConfig,
     StaticCredentialProvider,

@@ -221,7 +221,8 @@ async fn send(address: IpAddr, samples: Arc<Mutex<Vec<Sample>>>, stop: Cancellat
 
 /// A GET that a pod of the demo image has to answer in full.
 async fn get(address: IpAddr, host: &str) -> Result<()> {
-    let request = async { exchange(TcpStream::connect(SocketAddr::new(address, 80)).await?, Method::GET, "/", host).await };
+    let request =
+        async { exchange(TcpStream::connect(SocketAddr::new(address, 80)).await?, Method::GET, "/", host).await };
     let response = timeout(REQUEST_TIMEOUT, request).await.context("no response")??;
     ensure!(response.contains("\nclient: "), "an incomplete response");
     Ok(())
@@ -237,7 +238,8 @@ pub(super) async fn exchange(stream: TcpStream, method: Method, path: &str, host
     let response = sender.send_request(request).await?;
     ensure!(response.status() == StatusCode::OK, "status {}", response.status());
 
-    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await.map_err(anyhow::Error::from_boxed)?;
+    let body =
+        Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await.map_err(anyhow::Error::from_boxed)?;
     Ok(String::from_utf8(body.to_bytes().into())?)
 }
 

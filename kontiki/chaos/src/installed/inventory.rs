@@ -6,6 +6,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
+use apimachinery::text::printable;
 use apimachinery::view::{UnstructuredList, View as _, core::v1::Node};
 use futures_util::future::join_all;
 use kontiki_access::{
@@ -14,8 +15,7 @@ use kontiki_access::{
     routes::STATUS_PATH,
     store_report::{MemberReport, Role, StoreReport},
 };
-use apimachinery::text::printable;
-use kontiki_host::{machine::check_name};
+use kontiki_host::machine::check_name;
 use serde_json::Value;
 
 use crate::{faults::filter::EXPIRY_MARGIN, usage::Usage};

@@ -1,7 +1,7 @@
 //! What the terminal shows in the end: the checks, the faults, the broken promises, and the verdict.
 
-use kontiki_access::output::counted;
 use apimachinery::text::printable;
+use kontiki_access::output::counted;
 
 use super::{Report, columns, tables, thousands, word};
 use crate::oracles::{
