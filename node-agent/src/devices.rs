@@ -39,9 +39,6 @@ use drivers::Driver;
 use plugins::Plugin;
 use records::Records;
 
-/// Begins the message of a container that waits for its devices. `kontiki why` of other releases reads it too.
-pub const DEVICES_UNAVAILABLE: &str = "cannot get the devices";
-
 /// In the kubelet's directory.
 const DEVICE_PLUGINS: &str = "device-plugins";
 const POD_RESOURCES: &str = "pod-resources";

@@ -34,7 +34,6 @@ pub use base::metrics::{record_api_request, record_certificate};
 pub use base::options::{
     EvictionOptions, ImageOptions, LocalMaster, NetworkOptions, Options, PodValidator, SecurityOptions, ServiceOptions,
 };
-pub use devices::DEVICES_UNAVAILABLE;
 pub use node::image_gc::prune::prune_images;
 pub use pod::container_logs::layout::VAR_LOG;
 pub use run::{RunError, clean_up, run};

@@ -28,6 +28,7 @@ pub mod node_identity;
 pub mod node_loss;
 pub mod node_network;
 pub mod node_storage;
+pub mod phrase;
 pub mod reason;
 pub mod repository;
 pub mod revocation;

@@ -16,6 +16,7 @@ use std::{
 };
 
 use api::status::Status;
+use kontiki_api::phrase::MEMORY_BUDGET;
 use parking_lot::Mutex;
 use store::{Store, View};
 use tokio::{sync::Notify, time::Instant};
@@ -238,7 +239,7 @@ impl Memory {
         }
         let [held, total, limit] = [held.bytes, state.usage.total(), state.limits.objects].map(report::size);
         let message = format!(
-            "exceeded the masters' memory budget: {account} take {held}, and all objects {total} of {limit}; \
+            "exceeded {MEMORY_BUDGET}: {account} take {held}, and all objects {total} of {limit}; \
              delete some, or {}",
             record::remedy(state.own, state.limits, store)
         );

@@ -7,6 +7,7 @@ use apimachinery::view::{self, View as _};
 use client::storage::NODE_LOST;
 use kontiki_api::local_storage::{DIRECTORY, DRIVER, Form, HOLD, POOL, SNAPSHOT_PREFIX, TYPE, image_size, is_handle};
 use kontiki_api::node_storage::{NodeStorageStatus, Task};
+use kontiki_api::phrase::NODE_DELETED;
 use kontiki_api::repository::{STATE, State};
 use serde_json::{Value, json};
 
@@ -139,7 +140,7 @@ impl NodePlan<'_> {
     pub(super) fn loss_of(&self, volume: &Value) -> Option<String> {
         let name = self.name;
         if self.node.is_null() {
-            return Some(format!("node {name} no longer exists"));
+            return Some(format!("node {name} {NODE_DELETED}"));
         }
         has_lost(self.report.as_ref()?, volume)
             .then(|| format!("node {name} has been reinstalled, or its disk is not mounted"))

@@ -1,6 +1,7 @@
 //! Why a pod lacks its devices, or cannot give them back: a device plugin, a DRA driver or a CDI hook fails.
 
 use k8s_openapi::api::core::v1::{Node, Pod};
+use kontiki_api::phrase::DEVICES_UNAVAILABLE;
 
 use super::{Cause, Finding, World, fields::OrEmpty as _, object::subject, world::WARNINGS};
 
@@ -12,7 +13,7 @@ const DEVICES_MAX: usize = 3;
 
 /// Whether a container's start has failed with this message because of a device.
 pub(super) fn is_at_fault(message: &str) -> bool {
-    message.starts_with(node_agent::DEVICES_UNAVAILABLE) || message.starts_with("CDI hook")
+    message.starts_with(DEVICES_UNAVAILABLE) || message.starts_with("CDI hook")
 }
 
 /// A pod whose containers have all stopped does not end until its claims are unprepared.

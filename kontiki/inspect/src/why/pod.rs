@@ -5,6 +5,7 @@ use k8s_openapi::{
     api::core::v1::{Container, ContainerStatus, Event, Node, Pod, PodStatus, Probe},
     apimachinery::pkg::util::intstr::IntOrString,
 };
+use kontiki_api::phrase::{CREDENTIAL_PROVIDER, RATE_LIMITED};
 
 use super::{
     Cause, Finding, Found, World, cluster, devices,
@@ -325,9 +326,9 @@ const HOOK_FIX: &str = "correct or remove the hook";
 fn pull_fix(message: &str) -> &'static str {
     let message = message.to_lowercase();
     let says = |words: &[&str]| words.iter().any(|word| message.contains(word));
-    if says(&["; the credential provider "]) {
+    if says(&[CREDENTIAL_PROVIDER]) {
         "repair that credential provider on the pod's node; see the agent's log"
-    } else if says(&["rate limit reached"]) {
+    } else if says(&[RATE_LIMITED]) {
         "wait for the registry's rate limit to end, give the pod imagePullSecrets, or use a mirror"
     } else if says(&["unauthorized", "not authorized", "denied", "forbidden", "credentials"]) {
         "correct the image's name, or give the pod imagePullSecrets for this registry"

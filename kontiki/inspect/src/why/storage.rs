@@ -6,6 +6,7 @@ use k8s_openapi::api::{
     core::v1::{Event, Node, PersistentVolumeClaim as Claim, Pod},
     storage::v1::StorageClass,
 };
+use kontiki_api::phrase::NODE_DELETED;
 use kontiki_api::{
     local_storage::DRIVER,
     repository::{STATE, State},
@@ -208,7 +209,7 @@ fn lost_node(world: &World, claim: &Claim) -> Option<Finding> {
     let own = nodes_of(world, claim);
     let has_left = node_named_in(message).is_some_and(|node| !own.is_empty() && !own.contains(&node));
     // A node that has been reinstalled is ready too, but lacks the data. A deleted one has the same reason.
-    let is_reinstalled = condition.reason == NODE_GONE && !message.contains(" no longer exists");
+    let is_reinstalled = condition.reason == NODE_GONE && !message.contains(NODE_DELETED);
     let has_returned = || has_ready_node(world, claim) && !is_reinstalled;
     if !condition.is_true() || has_left || has_returned() {
         return None;

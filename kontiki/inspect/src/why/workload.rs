@@ -8,6 +8,7 @@ use k8s_openapi::{
     },
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
+use kontiki_api::phrase::MEMORY_BUDGET;
 
 use super::{
     Cause, Finding, World,
@@ -233,7 +234,7 @@ fn refused(it: &Subject, message: &str) -> Finding {
         "correct the pod template's securityContext, or change the namespace's pod-security labels"
     } else if message.contains("serviceaccount") && message.contains("not found") {
         "create the ServiceAccount, or correct serviceAccountName"
-    } else if message.contains("the masters' memory budget") {
+    } else if message.contains(MEMORY_BUDGET) {
         "delete objects in this namespace, or give the masters more memory as the refusal says"
     } else if message.contains("failed calling webhook") {
         "repair the webhook's Service, or delete its configuration"

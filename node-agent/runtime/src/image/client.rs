@@ -11,6 +11,7 @@ use std::{
 
 use http::{HeaderValue, Method, StatusCode, header};
 use kontiki_api::image_reference::is_loopback;
+use kontiki_api::phrase::RATE_LIMITED;
 use parking_lot::Mutex;
 use reqwest::{RequestBuilder, Response, Url};
 use serde::Deserialize;
@@ -273,8 +274,8 @@ impl Client<'_> {
             }
             (401 | 403, _) => format!("pull access denied ({status}): the credentials were refused for this image"),
             (404, _) => "not found".to_owned(),
-            (429, Some(seconds)) => format!("{status}: rate limit reached, retry after {seconds} s"),
-            (429, None) => format!("{status}: rate limit reached"),
+            (429, Some(seconds)) => format!("{status}: {RATE_LIMITED}, retry after {seconds} s"),
+            (429, None) => format!("{status}: {RATE_LIMITED}"),
             _ => format!("unexpected status {status}"),
         };
         if let Some(detail) = self.body(response, ERROR_MAX).await.ok().and_then(|body| detail(&body)) {

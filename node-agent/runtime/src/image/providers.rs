@@ -13,6 +13,7 @@ use std::{
 use apimachinery::{codec::yaml, duration};
 use futures_util::future::join_all;
 use kontiki_api::image_reference::Reference;
+use kontiki_api::phrase::CREDENTIAL_PROVIDER;
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal};
 use serde::{Deserialize, de::IgnoredAny};
@@ -213,7 +214,7 @@ impl Provider {
             Ok(result) => result,
             Err(_) => Err(format!("did not respond within {:?}", self.timeout)),
         };
-        result.map_err(|why| format!("the credential provider {} {why}", self.entry.name))
+        result.map_err(|why| format!("{CREDENTIAL_PROVIDER} {} {why}", self.entry.name))
     }
 
     fn cached(&self, reference: &Reference) -> Option<Vec<PullSecret>> {

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Container, Pod, PodStatus};
+use kontiki_api::phrase::DEVICES_UNAVAILABLE;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::{Desired, Worker};
-use crate::devices::{Additions, DEVICES_UNAVAILABLE, may_have_devices};
+use crate::devices::{Additions, may_have_devices};
 use crate::pod::{ConfigError, status};
 
 const RETRY: SignedDuration = SignedDuration::from_secs(2);
