@@ -7,6 +7,10 @@ use rustls::{
     crypto::{CryptoProvider, aws_lc_rs, aws_lc_rs::kx_group},
 };
 
+mod verifier;
+
+pub use verifier::server_verifier;
+
 /// The algorithms of AWS-LC, with the post-quantum key exchange that Kubernetes prefers.
 pub fn provider() -> CryptoProvider {
     // A client sends key shares for its first group and for the X25519 within it, so that a server without ML-KEM needs no second round trip.

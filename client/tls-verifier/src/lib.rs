@@ -9,13 +9,11 @@
 use std::sync::{Arc, LazyLock};
 
 use rustls::{
-    CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, RootCertStore, SignatureScheme,
+    CertificateError, ClientConfig, ConfigBuilder, RootCertStore,
     client::{
-        WantsClientCert,
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-        verify_server_cert_signed_by_trust_anchor, verify_server_name,
+        WantsClientCert, danger::ServerCertVerified, verify_server_cert_signed_by_trust_anchor, verify_server_name,
     },
-    crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature},
+    crypto::WebPkiSupportedAlgorithms,
     pki_types::{CertificateDer, ServerName, UnixTime},
     server::ParsedCertificate,
 };
@@ -61,62 +59,36 @@ impl Bundle {
 /// Begins a client's configuration. The caller adds the client's own certificate, or none.
 pub fn client_builder(trust: Trust) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, rustls::Error> {
     let provider = Arc::new(tls_provider::provider());
-    let verifier = Verifier { trust, algorithms: provider.signature_verification_algorithms };
+    let algorithms = provider.signature_verification_algorithms;
+    let verifier = tls_provider::server_verifier(Box::new(move |leaf, intermediates, name, now| {
+        verify(&trust, leaf, intermediates, name, now, &algorithms)
+    }));
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
-    Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)))
+    Ok(builder.dangerous().with_custom_certificate_verifier(verifier))
 }
 
-#[derive(Debug)]
-struct Verifier {
-    trust: Trust,
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        leaf: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        _: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        let (roots, listed): (&RootCertStore, bool) = match &self.trust {
-            Trust::Any => return Ok(ServerCertVerified::assertion()),
-            Trust::System => (&*SYSTEM_ROOTS, false),
-            Trust::Bundle(bundle) => (&bundle.roots, bundle.certificates.iter().any(|known| known[..] == leaf[..])),
-        };
-        let parsed = ParsedCertificate::try_from(leaf)?;
-        if listed {
-            check_validity(leaf, now)?;
-        } else {
-            verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, self.algorithms.all)?;
-        }
-        verify_server_name(&parsed, name)?;
-        Ok(ServerCertVerified::assertion())
+/// Checks a server's certificate against `trust` and the server's name.
+fn verify(
+    trust: &Trust,
+    leaf: &CertificateDer<'_>,
+    intermediates: &[CertificateDer<'_>],
+    name: &ServerName<'_>,
+    now: UnixTime,
+    algorithms: &WebPkiSupportedAlgorithms,
+) -> Result<ServerCertVerified, rustls::Error> {
+    let (roots, listed): (&RootCertStore, bool) = match trust {
+        Trust::Any => return Ok(ServerCertVerified::assertion()),
+        Trust::System => (&*SYSTEM_ROOTS, false),
+        Trust::Bundle(bundle) => (&bundle.roots, bundle.certificates.iter().any(|known| known[..] == leaf[..])),
+    };
+    let parsed = ParsedCertificate::try_from(leaf)?;
+    if listed {
+        check_validity(leaf, now)?;
+    } else {
+        verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, algorithms.all)?;
     }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
+    verify_server_name(&parsed, name)?;
+    Ok(ServerCertVerified::assertion())
 }
 
 fn check_validity(certificate: &[u8], now: UnixTime) -> Result<(), CertificateError> {

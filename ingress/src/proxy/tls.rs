@@ -140,10 +140,12 @@ impl Tls {
         if let Some(known) = loaded.connectors.lock().get(how).and_then(|slots| slots[slot].clone()) {
             return Ok(known);
         }
-        let verifier = BackendVerifier::new(loaded.roots(&how.authorities)?, how, &self.provider)?;
+        let backend = BackendVerifier::new(loaded.roots(&how.authorities)?, how, &self.provider)?;
+        let verifier =
+            tls_provider::server_verifier(Box::new(move |leaf, chain, _, now| backend.verify(leaf, chain, now)));
         let builder = ClientConfig::builder_with_provider(Arc::clone(&self.provider));
         let builder = builder.with_safe_default_protocol_versions()?;
-        let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+        let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
         let mut config = match &how.identity {
             Some(name) => {
                 let key = loaded.key(name).ok_or("the client certificate is missing")?;

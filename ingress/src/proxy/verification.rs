@@ -5,10 +5,10 @@ use std::sync::Arc;
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
     client::{
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+        danger::{HandshakeSignatureValid, ServerCertVerified},
         verify_server_cert_signed_by_trust_anchor, verify_server_name,
     },
-    crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms},
+    crypto::{CryptoProvider, WebPkiSupportedAlgorithms},
     pki_types::{CertificateDer, InvalidDnsNameError, ServerName, UnixTime},
     server::{
         ParsedCertificate,
@@ -47,26 +47,11 @@ impl BackendVerifier {
         })
     }
 
-    fn has_uri_or_wildcard(&self, certificate: &CertificateDer<'_>) -> bool {
-        let Ok((_, parsed)) = x509_parser::parse_x509_certificate(certificate) else { return false };
-        let Ok(Some(names)) = parsed.subject_alternative_name() else { return false };
-        names.value.general_names.iter().any(|name| match name {
-            GeneralName::URI(uri) => self.uris.iter().any(|wanted| wanted == uri),
-            GeneralName::DNSName(name) => name
-                .split_once('.')
-                .is_some_and(|(_, domain)| self.wildcards.iter().any(|wanted| wanted.eq_ignore_ascii_case(domain))),
-            _ => false,
-        })
-    }
-}
-
-impl ServerCertVerifier for BackendVerifier {
-    fn verify_server_cert(
+    /// Accepts a certificate from the roots that has one of the names.
+    pub(super) fn verify(
         &self,
         leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let parsed = ParsedCertificate::try_from(leaf)?;
@@ -78,26 +63,16 @@ impl ServerCertVerifier for BackendVerifier {
         }
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls12_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls13_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+    fn has_uri_or_wildcard(&self, certificate: &CertificateDer<'_>) -> bool {
+        let Ok((_, parsed)) = x509_parser::parse_x509_certificate(certificate) else { return false };
+        let Ok(Some(names)) = parsed.subject_alternative_name() else { return false };
+        names.value.general_names.iter().any(|name| match name {
+            GeneralName::URI(uri) => self.uris.iter().any(|wanted| wanted == uri),
+            GeneralName::DNSName(name) => name
+                .split_once('.')
+                .is_some_and(|(_, domain)| self.wildcards.iter().any(|wanted| wanted.eq_ignore_ascii_case(domain))),
+            _ => false,
+        })
     }
 }
 

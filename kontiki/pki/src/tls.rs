@@ -11,11 +11,11 @@ use rustls::{
     SignatureScheme,
     client::{
         Resumption,
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+        danger::{HandshakeSignatureValid, ServerCertVerified},
         verify_server_cert_signed_by_trust_anchor,
     },
-    crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature},
-    pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject as _},
+    crypto::CryptoProvider,
+    pki_types::{CertificateDer, UnixTime, pem::PemObject as _},
     server::{
         ParsedCertificate, WebPkiClientVerifier,
         danger::{ClientCertVerified, ClientCertVerifier},
@@ -181,7 +181,7 @@ pub fn kubelet_client(bundle: &str, pki: &Path, store: &Store) -> Result<Arc<Cli
     let algorithms = provider().signature_verification_algorithms;
     let (roots, store) = (roots(bundle)?, store.clone());
     // It accepts a node's serving certificate by its common name, unless it is revoked.
-    let verifier = server_verifier(Box::new(move |leaf, chain, node, now| {
+    let verifier = tls_provider::server_verifier(Box::new(move |leaf, chain, node, now| {
         let parsed = ParsedCertificate::try_from(leaf)?;
         verify_server_cert_signed_by_trust_anchor(&parsed, &roots, chain, now, algorithms.all)?;
         let leaf = Certificate::parse(leaf).filter(|leaf| leaf.node() == Some(&*node.to_str()));
@@ -195,58 +195,4 @@ pub fn kubelet_client(bundle: &str, pki: &Path, store: &Store) -> Result<Arc<Cli
     own.dangerous().set_certificate_verifier(verifier);
     own.resumption = Resumption::disabled();
     Ok(config)
-}
-
-/// Leaves a server's certificate, chain and name to `check`. The server must still prove that it holds the key.
-pub(crate) fn server_verifier(check: Box<Check>) -> Arc<dyn ServerCertVerifier> {
-    Arc::new(ServerVerifier { check, algorithms: provider().signature_verification_algorithms })
-}
-
-type Check = dyn Fn(&CertificateDer<'_>, &[CertificateDer<'_>], &ServerName<'_>, UnixTime) -> Verdict + Send + Sync;
-type Verdict = Result<ServerCertVerified, Error>;
-
-struct ServerVerifier {
-    check: Box<Check>,
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
-impl std::fmt::Debug for ServerVerifier {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("ServerVerifier")
-    }
-}
-
-impl ServerCertVerifier for ServerVerifier {
-    fn verify_server_cert(
-        &self,
-        leaf: &CertificateDer<'_>,
-        chain: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        _ocsp: &[u8],
-        now: UnixTime,
-    ) -> Verdict {
-        (self.check)(leaf, chain, name, now)
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, cert, signed, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, cert, signed, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
 }

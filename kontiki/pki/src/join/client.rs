@@ -24,7 +24,7 @@ use super::{
     NAME_PATH, NameRequest,
     token::{Token, authority_hash},
 };
-use crate::tls::{provider, server_verifier};
+use crate::tls::provider;
 
 /// How long one attempt may take.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -180,7 +180,7 @@ fn authority(url: &str) -> Result<(String, String)> {
 fn tls(token: &Token) -> Result<ClientConfig> {
     let wanted = token.authority_hash.clone();
     // It accepts a chain that contains, and leads to, the authority whose key has this hash.
-    let verifier = server_verifier(Box::new(move |leaf, chain, name, now| {
+    let verifier = tls_provider::server_verifier(Box::new(move |leaf, chain, name, now| {
         let pinned = chain.iter().find(|cert| authority_hash(cert).is_ok_and(|hash| hash == wanted));
         let authority = pinned.ok_or(Error::InvalidCertificate(CertificateError::UnknownIssuer))?;
         let mut roots = RootCertStore::empty();
