@@ -95,11 +95,7 @@ impl Cluster {
     /// Reads the `cluster.json` in `dir`, wherever it was written. Commands use [`Self::open`].
     pub fn load(dir: &Path) -> Result<Option<Self>> {
         let path = dir.join("cluster.json");
-        let text = match fs::read(&path) {
-            Ok(text) => text,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(error).with_context(|| format!("cannot read {}", path.display())),
-        };
+        let Some(text) = files::read_if_present(&path)? else { return Ok(None) };
         let format: Format = serde_json::from_slice(&text).with_context(|| format!("{} is damaged", path.display()))?;
         if !matches!(format.format, FORMAT | FORMAT_DUAL_STACK) {
             bail!(
@@ -123,7 +119,7 @@ impl Cluster {
 
     /// Writes `cluster.json`.
     pub fn save(&self) -> Result<()> {
-        files::write_durably(&self.dir.join("cluster.json"), &serde_json::to_vec_pretty(self)?, 0o600)
+        files::write_json(&self.dir.join("cluster.json"), self)
     }
 
     /// The masters.

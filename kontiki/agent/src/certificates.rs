@@ -237,7 +237,7 @@ impl Certificates {
             link.set_tls(self.client_tls()?);
             tracing::info!("the trusted CAs have changed");
         }
-        files::write_durably(&self.pki.join(TRUST), &serde_json::to_vec_pretty(&trust)?, 0o600)?;
+        files::write_json(&self.pki.join(TRUST), &trust)?;
         self.trust = trust;
         Ok(())
     }

@@ -47,11 +47,21 @@ pub fn remove_durably(path: &Path) -> Result<()> {
 
 /// Reads a JSON file, if it is there.
 pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
-    let read = match fs::read(path) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        read => read.map_err(anyhow::Error::from).and_then(|text| Ok(serde_json::from_slice(&text)?)),
-    };
-    read.map(Some).with_context(|| format!("cannot read {}", path.display()))
+    let Some(text) = read_if_present(path)? else { return Ok(None) };
+    serde_json::from_slice(&text).map(Some).with_context(|| format!("cannot read {}", path.display()))
+}
+
+/// The content of a file, or `None` if there is no such file.
+pub fn read_if_present(path: &Path) -> Result<Option<Vec<u8>>> {
+    match fs::read(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        read => read.map(Some).with_context(|| format!("cannot read {}", path.display())),
+    }
+}
+
+/// Replaces a file durably with indented JSON that only its owner can read.
+pub fn write_json(path: &Path, value: &impl Serialize) -> Result<()> {
+    write_durably(path, &serde_json::to_vec_pretty(value)?, 0o600)
 }
 
 /// The field `format` of a JSON form that is at its first version: it is written as 1, and any other number is refused.

@@ -151,7 +151,7 @@ async fn keep_peers(dir: &Path, service: &JoinService) -> Result<()> {
         // Half of it is known while this master starts.
         let whole = !found.stores.is_empty() && !found.apis.is_empty();
         if whole && found != known {
-            match files::write_durably(&dir.join(peers::FILE), &serde_json::to_vec_pretty(&found)?, 0o600) {
+            match files::write_json(&dir.join(peers::FILE), &found) {
                 Ok(()) => known = found,
                 Err(error) => tracing::warn!(error = format!("{error:#}"), "cannot save the other masters' addresses"),
             }
@@ -177,17 +177,12 @@ struct Rejoining {
 impl Rejoining {
     fn load(dir: &Path) -> Result<Option<Self>> {
         let path = dir.join(REJOINING);
-        match fs::read(&path) {
-            Ok(text) => serde_json::from_slice(&text)
-                .map(Some)
-                .with_context(|| format!("{} is damaged: remove it", path.display())),
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
-        }
+        let Some(text) = files::read_if_present(&path)? else { return Ok(None) };
+        serde_json::from_slice(&text).map(Some).with_context(|| format!("{} is damaged: remove it", path.display()))
     }
 
     fn save(&self, dir: &Path) -> Result<()> {
-        files::write_durably(&dir.join(REJOINING), &serde_json::to_vec_pretty(self)?, 0o600)
+        files::write_json(&dir.join(REJOINING), self)
     }
 
     /// Begins, or goes on with the member that was asked for before.

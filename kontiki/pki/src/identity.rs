@@ -1,7 +1,7 @@
 //! The identity of a master or node. It is written at creation and read at every start, so a restart needs no flag and
 //! no peer.
 
-use std::{collections::BTreeMap, fs, net::IpAddr, path::Path};
+use std::{collections::BTreeMap, net::IpAddr, path::Path};
 
 use anyhow::{Context as _, Result, bail};
 use kontiki_host::files;
@@ -101,7 +101,7 @@ impl Master {
 
     /// Writes the identity to this file.
     pub fn save_as(&self, path: &Path) -> Result<()> {
-        files::write_durably(path, &serde_json::to_vec_pretty(self)?, 0o600)
+        files::write_json(path, self)
     }
 
     /// An `https` URL of one of its ports.
@@ -216,7 +216,7 @@ impl Node {
 
     /// Writes `node.json` in the agent's directory.
     pub fn save(&self, dir: &Path) -> Result<()> {
-        files::write_durably(&dir.join("node.json"), &serde_json::to_vec_pretty(self)?, 0o600)
+        files::write_json(&dir.join("node.json"), self)
     }
 }
 
@@ -225,11 +225,7 @@ fn load<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
     struct Format {
         format: u32,
     }
-    let text = match fs::read(path) {
-        Ok(text) => text,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error).with_context(|| format!("cannot read {}", path.display())),
-    };
+    let Some(text) = files::read_if_present(path)? else { return Ok(None) };
     let damaged =
         || format!("{} is damaged: restore it from a backup, or join again in an empty directory", path.display());
     let Format { format } = serde_json::from_slice(&text).with_context(damaged)?;
@@ -281,7 +277,7 @@ mod tests {
         made.save(dir.path()).unwrap();
         let read = Master::load(dir.path()).unwrap().unwrap();
         assert_eq!((read.member_id, read.url(6443)), (2, "https://10.0.0.1:6443".to_owned()));
-        fs::write(dir.path().join("master.json"), "{").unwrap();
+        std::fs::write(dir.path().join("master.json"), "{").unwrap();
         assert!(Master::load(dir.path()).unwrap_err().to_string().contains("master.json is damaged"));
     }
 }

@@ -126,7 +126,7 @@ impl Keys {
         if self.rotation.epoch == 0 {
             files::remove_durably(&pki.join(STATE))?;
         } else {
-            files::write_durably(&pki.join(STATE), &serde_json::to_vec_pretty(&self.rotation)?, 0o600)?;
+            files::write_json(&pki.join(STATE), &self.rotation)?;
         }
         files::remove_durably(&pki.join(PENDING))
     }

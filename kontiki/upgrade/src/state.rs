@@ -80,7 +80,7 @@ impl State {
         change(&mut state);
         if state != before {
             files::private_folder(dir)?;
-            files::write_durably(&dir.join(FILE), &serde_json::to_vec_pretty(&state)?, 0o600)?;
+            files::write_json(&dir.join(FILE), &state)?;
         }
         Ok(state)
     }

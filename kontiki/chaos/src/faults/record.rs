@@ -204,11 +204,8 @@ pub(crate) fn load_all(cluster: &Cluster) -> Result<Vec<Undo>> {
 }
 
 fn read(path: &Path) -> Result<Vec<Undo>> {
-    match fs::read(path) {
-        Ok(text) => serde_json::from_slice(&text).with_context(|| format!("{} is damaged", path.display())),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
-        Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
-    }
+    let Some(text) = files::read_if_present(path)? else { return Ok(Vec::new()) };
+    serde_json::from_slice(&text).with_context(|| format!("{} is damaged", path.display()))
 }
 
 /// Writes down how to undo what is about to be made.
@@ -231,7 +228,7 @@ fn save(cluster: &Cluster, all: &[Undo]) -> Result<()> {
         return fs::remove_file(path).context("cannot remove the record of faults");
     }
     folder(cluster)?;
-    files::write_durably(&path, &serde_json::to_vec_pretty(&all)?, 0o600)
+    files::write_json(&path, &all)
 }
 
 /// Undoes everything that is written down: what was undone, and the processes that were started for it. The record goes

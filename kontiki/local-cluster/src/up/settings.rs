@@ -1,7 +1,6 @@
 //! The flags of `kontiki up` that stay in force for later commands, kept in `settings.json` of the cluster's directory.
 
 use std::{
-    fs,
     net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
 };
@@ -86,9 +85,9 @@ impl Settings {
     /// The settings in a cluster's directory, or the defaults if it has none.
     pub fn load(dir: &Path) -> Result<Self> {
         let path = dir.join(FILE);
-        let settings: Self = match fs::read(&path) {
-            Ok(text) => serde_json::from_slice(&text).with_context(|| format!("{} is damaged", path.display()))?,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Self {
+        let settings: Self = match files::read_if_present(&path)? {
+            Some(text) => serde_json::from_slice(&text).with_context(|| format!("{} is damaged", path.display()))?,
+            None => Self {
                 format: FORMAT,
                 offline: false,
                 agent_args: Vec::new(),
@@ -101,7 +100,6 @@ impl Settings {
                 registry: None,
                 published: Vec::new(),
             },
-            Err(error) => return Err(error).with_context(|| format!("cannot read {}", path.display())),
         };
         ensure!(
             matches!(settings.format, FORMAT | FORMAT_MACHINES),
@@ -132,7 +130,7 @@ impl Settings {
     }
 
     pub(super) fn save(&self, dir: &Path) -> Result<()> {
-        files::write_durably(&dir.join(FILE), &serde_json::to_vec_pretty(self)?, 0o600)
+        files::write_json(&dir.join(FILE), self)
     }
 
     /// These settings, changed by the flags that were given.
