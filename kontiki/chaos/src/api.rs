@@ -14,7 +14,7 @@ use hyper_util::rt::TokioIo;
 use kontiki_access::cluster::{Cluster, Host};
 use kontiki_host::runtime::block_on;
 use rustls::{ClientConfig, pki_types::ServerName};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::{
     net::TcpStream,
     time::{Instant, sleep, timeout},
@@ -55,6 +55,12 @@ impl Api {
         let server = kubeconfig.access(None)?.server;
         let address = server.trim_start_matches("https://").parse().context("the kubeconfig's server")?;
         Ok(Self::new(address, certificate(kubeconfig)?))
+    }
+
+    /// One master's API, as the cluster's administrator.
+    pub(crate) fn of_master(cluster: &Cluster, master: &Host) -> Result<Self> {
+        let kubeconfig = Kubeconfig::read(&cluster.dir.join("kubeconfig"))?;
+        Ok(Self::new((master.address, 6443).into(), certificate(&kubeconfig)?))
     }
 
     /// The answer, whole.
@@ -156,12 +162,15 @@ pub(crate) async fn patch(kube: &kube::Client, path: &str, patch: &Value) -> Res
     Ok(kube.request(request.body(patch.to_string().into())?).await?)
 }
 
+/// The patch of `kubectl rollout restart`.
+pub(crate) fn restart_patch() -> Value {
+    let annotations = json!({ "kubectl.kubernetes.io/restartedAt": jiff::Timestamp::now().to_string() });
+    json!({ "spec": { "template": { "metadata": { "annotations": annotations } } } })
+}
+
 /// Whether a master passes `/readyz`. One that was sick stays unready for a while after it is healed.
 pub(crate) async fn is_ready(cluster: &Cluster, master: &Host) -> bool {
-    let ask = async {
-        let tls = certificate(&Kubeconfig::read(&cluster.dir.join("kubeconfig"))?)?;
-        Api::new((master.address, 6443).into(), tls).stream("/readyz").await
-    };
+    let ask = async { Api::of_master(cluster, master)?.stream("/readyz").await };
     matches!(tokio::time::timeout(Duration::from_secs(5), ask).await, Ok(Ok(_)))
 }
 

@@ -92,6 +92,10 @@ fn errno() -> c_int {
     io::Error::last_os_error().raw_os_error().unwrap_or(libc::EIO)
 }
 
+fn last_error() -> rustix::io::Errno {
+    rustix::io::Errno::from_raw_os_error(errno())
+}
+
 /// Changes flags and propagation of a mount given by descriptor.
 pub(crate) fn mount_setattr(
     mount: BorrowedFd<'_>,
@@ -132,7 +136,7 @@ fn set_attributes(
             size_of::<libc::mount_attr>(),
         )
     };
-    if result == 0 { Ok(()) } else { Err(rustix::io::Errno::from_raw_os_error(errno())) }
+    if result == 0 { Ok(()) } else { Err(last_error()) }
 }
 
 /// Installs a system call filter for this process and its children.
@@ -151,7 +155,7 @@ pub(crate) fn install_filter(filter: &[libc::sock_filter]) -> rustix::io::Result
             0 as c_ulong,
         )
     };
-    if result == 0 { Ok(()) } else { Err(rustix::io::Errno::from_raw_os_error(errno())) }
+    if result == 0 { Ok(()) } else { Err(last_error()) }
 }
 
 /// Sends a signal by number: unlike the safe wrapper's names, numbers include the real-time signals.
@@ -160,7 +164,7 @@ pub(crate) fn send_signal(process: BorrowedFd<'_>, number: c_int) -> rustix::io:
     let result = unsafe {
         libc::syscall(libc::SYS_pidfd_send_signal, process.as_raw_fd(), number, ptr::null::<libc::siginfo_t>(), 0)
     };
-    if result == 0 { Ok(()) } else { Err(rustix::io::Errno::from_raw_os_error(errno())) }
+    if result == 0 { Ok(()) } else { Err(last_error()) }
 }
 
 /// Blocks SIGCHLD and SIGTERM, and returns a descriptor that is readable when one came.
@@ -214,7 +218,7 @@ pub(crate) fn duplicate_to(fd: BorrowedFd<'_>, number: RawFd, close_on_exec: boo
             libc::dup3(fd.as_raw_fd(), number, flags)
         }
     };
-    if result >= 0 { Ok(()) } else { Err(rustix::io::Errno::from_raw_os_error(errno())) }
+    if result >= 0 { Ok(()) } else { Err(last_error()) }
 }
 
 /// The far end of the terminal whose near end this is, by the kernel's own reference and not by a path.
@@ -225,10 +229,10 @@ pub(crate) fn far_end(near: BorrowedFd<'_>) -> rustix::io::Result<OwnedFd> {
     // which nobody else owns, or -1.
     unsafe {
         if libc::ioctl(near.as_raw_fd(), libc::TIOCSPTLCK, &raw const unlock) != 0 {
-            return Err(rustix::io::Errno::from_raw_os_error(errno()));
+            return Err(last_error());
         }
         let far = libc::ioctl(near.as_raw_fd(), libc::TIOCGPTPEER, flags);
-        if far < 0 { Err(rustix::io::Errno::from_raw_os_error(errno())) } else { Ok(OwnedFd::from_raw_fd(far)) }
+        if far < 0 { Err(last_error()) } else { Ok(OwnedFd::from_raw_fd(far)) }
     }
 }
 
@@ -237,7 +241,7 @@ pub(crate) fn far_end(near: BorrowedFd<'_>) -> rustix::io::Result<OwnedFd> {
 pub(crate) fn close_from(first: u32) -> rustix::io::Result<()> {
     // SAFETY: see above: no owner of these numbers acts on them afterwards.
     let result = unsafe { libc::syscall(libc::SYS_close_range, first, u32::MAX, 0) };
-    if result == 0 { Ok(()) } else { Err(rustix::io::Errno::from_raw_os_error(errno())) }
+    if result == 0 { Ok(()) } else { Err(last_error()) }
 }
 
 /// A borrowed view of a descriptor number that the caller knows to be open.
@@ -293,7 +297,7 @@ pub(crate) fn set_groups(groups: &[u32]) -> rustix::io::Result<()> {
     // SAFETY: the pointer and the length describe `groups`. The raw call is right for a process with one thread, and
     // unlike a list of another type it needs no copy.
     let result = unsafe { libc::syscall(libc::SYS_setgroups, groups.len(), groups.as_ptr()) };
-    if result == 0 { Ok(()) } else { Err(rustix::io::Errno::from_raw_os_error(errno())) }
+    if result == 0 { Ok(()) } else { Err(last_error()) }
 }
 
 /// Fills `groups` with the additional groups, in ascending order, and returns their number.
@@ -301,7 +305,7 @@ pub(crate) fn set_groups(groups: &[u32]) -> rustix::io::Result<()> {
 pub(crate) fn groups(groups: &mut [u32]) -> rustix::io::Result<usize> {
     // SAFETY: the pointer and the length describe `groups`.
     let result = unsafe { libc::syscall(libc::SYS_getgroups, groups.len(), groups.as_mut_ptr()) };
-    usize::try_from(result).map_err(|_| rustix::io::Errno::from_raw_os_error(errno()))
+    usize::try_from(result).map_err(|_| last_error())
 }
 
 /// The real, effective and saved ID of the user, and those of the group.
@@ -310,14 +314,14 @@ pub(crate) fn ids() -> rustix::io::Result<[[u32; 3]; 2]> {
     let [[u0, u1, u2], [g0, g1, g2]] = &mut ids;
     // SAFETY: each pointer is to a live integer of its own.
     let is_read = unsafe { libc::getresuid(u0, u1, u2) == 0 && libc::getresgid(g0, g1, g2) == 0 };
-    if is_read { Ok(ids) } else { Err(rustix::io::Errno::from_raw_os_error(errno())) }
+    if is_read { Ok(ids) } else { Err(last_error()) }
 }
 
 /// Fills `path` with the kernel's own name for the working directory. The C library would allocate.
 pub(crate) fn working_directory(path: &mut [u8]) -> rustix::io::Result<()> {
     // SAFETY: the pointer and the length describe `path`.
     let result = unsafe { libc::syscall(libc::SYS_getcwd, path.as_mut_ptr(), path.len()) };
-    if result > 0 { Ok(()) } else { Err(rustix::io::Errno::from_raw_os_error(errno())) }
+    if result > 0 { Ok(()) } else { Err(last_error()) }
 }
 
 /// Sets the user and group ID that new files get. The kernel reports no error.

@@ -24,8 +24,7 @@ pub(crate) async fn prepare(session: &Session) -> Result<()> {
 /// Replaces its pods, and returns how long that took.
 pub(crate) async fn restart(session: &Session) -> Result<Duration> {
     let began = Instant::now();
-    let annotations = json!({ "kubectl.kubernetes.io/restartedAt": jiff::Timestamp::now().to_string() });
-    let patch = json!({ "spec": { "template": { "metadata": { "annotations": annotations } } } });
+    let patch = crate::api::restart_patch();
     let (status, _) = session.ask(Method::PATCH, &format!("{}/{NAME}", collection(session)), patch.to_string()).await?;
     ensure!(status.is_success(), "its change was refused with {status}");
     finished(session, began).await

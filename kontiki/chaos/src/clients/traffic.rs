@@ -132,8 +132,7 @@ impl Traffic {
 
     /// Makes a rolling update of the backend, and waits for its end.
     pub(crate) async fn roll(&self, session: &Session) -> Result<String> {
-        let annotations = json!({ "kubectl.kubernetes.io/restartedAt": jiff::Timestamp::now().to_string() });
-        let patch = json!({ "spec": { "template": { "metadata": { "annotations": annotations } } } });
+        let patch = crate::api::restart_patch();
         session.ask(Method::PATCH, &path(session, "deployments"), patch.to_string()).await?;
         until(async || self.is_rolled_out(session).await).await?;
         Ok(format!("{} pods were replaced", self.replicas))

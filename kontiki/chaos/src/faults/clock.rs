@@ -7,7 +7,6 @@ use std::{collections::BTreeMap, fs, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use apimachinery::view;
-use client::Kubeconfig;
 use http::Method;
 use jiff::{SignedDuration, Timestamp};
 use kontiki_access::{
@@ -19,7 +18,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::timeout;
 
-use crate::api::{self, Api};
+use crate::api::Api;
 
 /// How a clock is moved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -145,8 +144,7 @@ impl Seen {
 }
 
 async fn of_master(cluster: &Cluster, host: &Host) -> Result<Timestamp> {
-    let kubeconfig = Kubeconfig::read(&cluster.dir.join("kubeconfig"))?;
-    let mut api = Api::new((host.address, 6443).into(), api::certificate(&kubeconfig)?);
+    let mut api = Api::of_master(cluster, host)?;
     let (status, answer) = api.ask(Method::POST, OBJECT, BODY.into()).await?;
     ensure!(status.is_success(), "{} answers {status}", host.name);
     let object: Value = serde_json::from_slice(&answer)?;

@@ -2,11 +2,10 @@
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
-use client::Kubeconfig;
 use http::Method;
 use kontiki_access::cluster::{Cluster, Host};
 
-use crate::api::{self, Api};
+use crate::api::Api;
 
 const HISTOGRAM: &str = "etcd_disk_wal_fsync_duration_seconds";
 /// Longer than this is long: a bound of the histogram. A flush is one write at least, of which a slow disk carries four a second.
@@ -14,8 +13,7 @@ const LONG_SECONDS: &str = "0.256";
 
 /// How many took long since the master was started.
 pub(crate) async fn long(cluster: &Cluster, host: &Host) -> Result<u64> {
-    let kubeconfig = Kubeconfig::read(&cluster.dir.join("kubeconfig"))?;
-    let mut api = Api::new((host.address, 6443).into(), api::certificate(&kubeconfig)?);
+    let mut api = Api::of_master(cluster, host)?;
     let (status, text) = api.ask(Method::GET, "/metrics", Bytes::new()).await?;
     ensure!(status.is_success(), "{} responded to a metrics request with {status}", host.name);
     count(&String::from_utf8_lossy(&text)).with_context(|| format!("{} does not count its flushes", host.name))
