@@ -12,8 +12,6 @@ use apimachinery::back_off::BackOff;
 use client::Key;
 use tokio::time::Instant;
 
-use crate::plugin::Change;
-
 mod active;
 mod interest;
 
@@ -55,8 +53,6 @@ pub struct Queue {
     by_deadline: BTreeSet<(Instant, Box<str>)>,
     delays: BackOff,
     arrivals: u64,
-    /// Counts the changes, so that one that happens during a cycle is not lost on its pod.
-    changes: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,8 +60,8 @@ enum Place {
     Active,
     BackOff(Instant),
     Unschedulable,
-    /// A cycle or a binding holds it; with the count of changes at its begin.
-    InFlight(u64),
+    /// A cycle or a binding holds it.
+    InFlight,
 }
 
 struct Refused {
@@ -111,7 +107,7 @@ impl Queue {
         self.promote(now);
         let uid = self.active.pop(now)?;
         let (queued, place) = self.pods.get_mut(&uid)?;
-        *place = Place::InFlight(self.changes);
+        *place = Place::InFlight;
         queued.attempts += 1;
         queued.first_tried.get_or_insert(now);
         // If it comes back, it goes behind the pods that are here now: pods that fit nowhere must not starve new ones.
@@ -137,17 +133,9 @@ impl Queue {
         *end = until.max(*end);
     }
 
-    /// The cycle found no node: it waits for a change.
-    pub fn refuse(&mut self, uid: &str, plugins: BTreeSet<&'static str>, now: Instant) {
-        match self.pods.get(uid) {
-            Some((_, Place::InFlight(seen))) if *seen != self.changes => self.retry(uid, now),
-            _ => self.park(uid, Interest { plugins, selectors: Vec::new() }, now),
-        }
-    }
-
-    /// The same for a cycle that saw every change so far.
+    /// The cycle found no node: the pod waits for a change that can help it.
     pub(crate) fn park(&mut self, uid: &str, interest: Interest, now: Instant) {
-        let Some((queued, Place::InFlight(_))) = self.pods.get(uid) else { return };
+        let Some((queued, Place::InFlight)) = self.pods.get(uid) else { return };
         let (back_off_ends, deadline) =
             (now + self.delays.after(queued.attempts.saturating_sub(1)), now + UNSCHEDULABLE_MAX);
         let known = self.by_interest.get_key_value(&interest).map(|(known, _)| known.clone());
@@ -160,7 +148,7 @@ impl Queue {
 
     /// The attempt failed for a reason that has nothing to do with the cluster: it is tried again.
     pub fn retry(&mut self, uid: &str, now: Instant) {
-        if let Some((queued, Place::InFlight(_))) = self.pods.get(uid) {
+        if let Some((queued, Place::InFlight)) = self.pods.get(uid) {
             let ends = now + self.delays.after(queued.attempts.saturating_sub(1));
             self.wait(uid, ends);
         }
@@ -168,7 +156,7 @@ impl Queue {
 
     /// A pod waits for its claims, at most until `deadline`.
     pub(crate) fn hold(&mut self, uid: &str, deadline: Instant) {
-        if let Some((_, Place::InFlight(_))) = self.pods.get(uid) {
+        if let Some((_, Place::InFlight)) = self.pods.get(uid) {
             self.wait(uid, deadline);
         }
     }
@@ -195,13 +183,8 @@ impl Queue {
         }
     }
 
-    /// Something changed: pods refused by a plugin that cares are tried again, after their back-off.
-    pub fn changed(&mut self, change: Change, now: Instant) {
-        self.notify(Event::Any(change), now);
-    }
-
+    /// Wakes the parked pods that the event can help.
     pub(crate) fn notify(&mut self, event: Event<'_>, now: Instant) {
-        self.changes += 1;
         let helped = self.by_interest.iter().filter(|(interest, _)| interest.is_helped_by(event));
         for uid in helped.flat_map(|(_, uids)| uids.iter().cloned()).collect::<Vec<_>>() {
             self.wake(&uid, now);
@@ -263,7 +246,7 @@ impl Queue {
                 self.back_off.remove(&(at, queued.uid.clone()));
             }
             Place::Unschedulable => drop(self.unpark(uid)),
-            Place::InFlight(_) => {}
+            Place::InFlight => {}
         }
         Some((queued, place))
     }
@@ -284,6 +267,11 @@ impl Queue {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::plugin::Change;
+
+    fn refused_by(plugin: &'static str) -> Interest {
+        Interest { plugins: BTreeSet::from([plugin]), selectors: Vec::new() }
+    }
 
     fn queue(pods: &[(&str, i32)]) -> Queue {
         let mut queue = Queue::with_back_off(BACK_OFF);
@@ -312,13 +300,13 @@ mod tests {
         let at = |seconds| begin + Duration::from_secs(seconds);
         let mut queue = queue(&[("a", 0)]);
         pop(&mut queue, at(0));
-        queue.refuse("a", BTreeSet::from(["NodeResourcesFit"]), at(0));
-        queue.changed(Change::NodeLabels, at(5));
+        queue.park("a", refused_by("NodeResourcesFit"), at(0));
+        queue.notify(Event::Any(Change::NodeLabels), at(5));
         assert_eq!(pop(&mut queue, at(5)), None);
-        queue.changed(Change::PodGone, at(6));
+        queue.notify(Event::Any(Change::PodGone), at(6));
         assert_eq!(pop(&mut queue, at(6)).as_deref(), Some("a"));
-        queue.refuse("a", BTreeSet::from(["NodeResourcesFit"]), at(6));
-        queue.changed(Change::PodGone, at(6));
+        queue.park("a", refused_by("NodeResourcesFit"), at(6));
+        queue.notify(Event::Any(Change::PodGone), at(6));
         assert_eq!(pop(&mut queue, at(6)), None, "the second back-off is two seconds");
         assert_eq!(queue.next_wake(), Some(at(8)));
         assert_eq!(pop(&mut queue, at(8)).as_deref(), Some("a"));
@@ -334,21 +322,11 @@ mod tests {
     }
 
     #[test]
-    fn a_change_during_the_cycle_is_not_lost() {
-        let begin = Instant::now();
-        let mut queue = queue(&[("a", 0)]);
-        pop(&mut queue, begin);
-        queue.changed(Change::PodGone, begin);
-        queue.refuse("a", BTreeSet::from(["NodeResourcesFit"]), begin);
-        assert_eq!(pop(&mut queue, begin + BACK_OFF.first).as_deref(), Some("a"));
-    }
-
-    #[test]
     fn a_pod_that_was_forgotten_comes_back_after_five_minutes() {
         let begin = Instant::now();
         let mut queue = queue(&[("a", 0)]);
         pop(&mut queue, begin);
-        queue.refuse("a", BTreeSet::from(["NodeName"]), begin);
+        queue.park("a", refused_by("NodeName"), begin);
         assert_eq!(queue.next_wake(), Some(begin + UNSCHEDULABLE_MAX));
         assert_eq!(pop(&mut queue, begin + UNSCHEDULABLE_MAX).as_deref(), Some("a"));
     }
