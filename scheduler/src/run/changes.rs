@@ -6,6 +6,7 @@ use std::time::Duration;
 use client::cache::{BOOKMARK_TIMEOUT, Change, Entry, Subscription};
 use client::{Cache, Resource, Selection, Source};
 use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
@@ -49,6 +50,22 @@ pub(crate) trait Sink: Send + Sync + 'static {
     fn update(&self, change: impl FnOnce(&mut State, Instant));
 }
 
+/// A cache of any kind of object.
+trait AnyCache: Sync {
+    fn run(&self, source: Arc<dyn Source>, shutdown: CancellationToken) -> BoxFuture<'static, ()>;
+    fn reach(&self, revision: i64) -> BoxFuture<'_, ()>;
+}
+
+impl<P: Send + Sync + 'static> AnyCache for Cache<P> {
+    fn run(&self, source: Arc<dyn Source>, shutdown: CancellationToken) -> BoxFuture<'static, ()> {
+        Cache::run(self.clone(), source, shutdown).boxed()
+    }
+
+    fn reach(&self, revision: i64) -> BoxFuture<'_, ()> {
+        Cache::reach(self, revision).boxed()
+    }
+}
+
 impl Caches {
     pub(crate) fn new() -> Self {
         Self {
@@ -78,15 +95,14 @@ impl Caches {
     }
 
     pub(super) fn spawn(&self, source: &Arc<dyn Source>, shutdown: &CancellationToken) -> JoinSet<()> {
-        let (caches, mut feeds) = (self.clone(), JoinSet::new());
-        feeds.spawn(caches.pods.run(source.clone(), shutdown.clone()).boxed());
-        feeds.spawn(caches.nodes.run(source.clone(), shutdown.clone()).boxed());
-        feeds.spawn(caches.namespaces.run(source.clone(), shutdown.clone()).boxed());
-        feeds.spawn(caches.services.run(source.clone(), shutdown.clone()).boxed());
-        feeds.spawn(caches.budgets.run(source.clone(), shutdown.clone()).boxed());
-        caches.storage.spawn(&mut feeds, source, shutdown);
-        caches.devices.spawn(&mut feeds, source, shutdown);
-        feeds
+        let all = self.required().into_iter().chain(self.devices.all());
+        all.map(|cache| cache.run(source.clone(), shutdown.clone())).collect()
+    }
+
+    /// All but the caches of devices.
+    fn required(&self) -> Vec<&dyn AnyCache> {
+        let own: [&dyn AnyCache; 5] = [&self.pods, &self.nodes, &self.namespaces, &self.services, &self.budgets];
+        own.into_iter().chain(self.storage.all()).collect()
     }
 
     /// The pods that have no node, and those that are marked as victims of a preemption.
@@ -111,12 +127,9 @@ impl Caches {
     }
 
     async fn reach(&self, revision: i64) -> bool {
-        self.pods.reach(revision).await;
-        self.nodes.reach(revision).await;
-        self.namespaces.reach(revision).await;
-        self.services.reach(revision).await;
-        self.budgets.reach(revision).await;
-        self.storage.reach(revision).await;
+        for cache in self.required() {
+            cache.reach(revision).await;
+        }
         self.devices.reach(revision).await
     }
 

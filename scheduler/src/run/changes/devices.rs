@@ -4,14 +4,11 @@ use std::sync::Arc;
 
 use client::cache::Subscription;
 use client::resource_claims::{DEVICE_CLASSES, DEVICE_TAINT_RULES, RESOURCE_CLAIMS, RESOURCE_SLICES};
-use client::{Cache, Selection, Source};
-use futures_util::FutureExt as _;
+use client::{Cache, Selection};
 use k8s_openapi::api::resource::v1::DeviceTaintRuleSpec;
-use tokio::task::JoinSet;
 use tokio::time::timeout;
-use tokio_util::sync::CancellationToken;
 
-use super::{OPTIONAL_LIST_TIMEOUT, Sink, after, forward};
+use super::{AnyCache, OPTIONAL_LIST_TIMEOUT, Sink, after, forward};
 use crate::facts::devices::{self as facts, DeviceClass, ResourceClaim, Slice};
 use crate::queue::Event;
 
@@ -63,11 +60,8 @@ impl DeviceCaches {
         ]
     }
 
-    pub(super) fn spawn(self, feeds: &mut JoinSet<()>, source: &Arc<dyn Source>, shutdown: &CancellationToken) {
-        feeds.spawn(self.claims.run(source.clone(), shutdown.clone()).boxed());
-        feeds.spawn(self.slices.run(source.clone(), shutdown.clone()).boxed());
-        feeds.spawn(self.classes.run(source.clone(), shutdown.clone()).boxed());
-        feeds.spawn(self.rules.run(source.clone(), shutdown.clone()).boxed());
+    pub(super) fn all(&self) -> [&dyn AnyCache; 4] {
+        [&self.claims, &self.slices, &self.classes, &self.rules]
     }
 
     /// Returns false at once unless all have had their first list: the API may not serve them.
@@ -79,10 +73,9 @@ impl DeviceCaches {
         {
             return false;
         }
-        self.claims.reach(revision).await;
-        self.slices.reach(revision).await;
-        self.classes.reach(revision).await;
-        self.rules.reach(revision).await;
+        for cache in self.all() {
+            cache.reach(revision).await;
+        }
         true
     }
 

@@ -5,12 +5,9 @@ use std::sync::Arc;
 
 use client::cache::{Change, Subscription};
 use client::storage::{Claim, Volume};
-use client::{Cache, Resource, Selection, Source};
-use futures_util::FutureExt as _;
-use tokio::task::JoinSet;
-use tokio_util::sync::CancellationToken;
+use client::{Cache, Resource, Selection};
 
-use super::{Sink, after, forward};
+use super::{AnyCache, Sink, after, forward};
 use crate::facts::storage::{self as facts, Attachment, CLAIMS, Capacity, Class, Driver, Limits, VOLUMES};
 
 #[derive(Clone)]
@@ -87,24 +84,8 @@ impl StorageCaches {
         ]
     }
 
-    pub(super) fn spawn(self, feeds: &mut JoinSet<()>, source: &Arc<dyn Source>, shutdown: &CancellationToken) {
-        feeds.spawn(self.claims.run(source.clone(), shutdown.clone()).boxed());
-        feeds.spawn(self.volumes.run(source.clone(), shutdown.clone()).boxed());
-        feeds.spawn(self.classes.run(source.clone(), shutdown.clone()).boxed());
-        feeds.spawn(self.drivers.run(source.clone(), shutdown.clone()).boxed());
-        feeds.spawn(self.capacities.run(source.clone(), shutdown.clone()).boxed());
-        feeds.spawn(self.limits.run(source.clone(), shutdown.clone()).boxed());
-        feeds.spawn(self.attachments.run(source.clone(), shutdown.clone()).boxed());
-    }
-
-    pub(super) async fn reach(&self, revision: i64) {
-        self.claims.reach(revision).await;
-        self.volumes.reach(revision).await;
-        self.classes.reach(revision).await;
-        self.drivers.reach(revision).await;
-        self.capacities.reach(revision).await;
-        self.limits.reach(revision).await;
-        self.attachments.reach(revision).await;
+    pub(super) fn all(&self) -> [&dyn AnyCache; 7] {
+        [&self.claims, &self.volumes, &self.classes, &self.drivers, &self.capacities, &self.limits, &self.attachments]
     }
 
     pub(super) async fn relist(&self) {
