@@ -39,13 +39,13 @@ const EDGES: &str = "
         node-agent;
     kontiki-allocator:;
     kontiki-api: apimachinery;
-    kontiki-backup: kontiki-host kontiki-pki;
+    kontiki-backup: apimachinery kontiki-host kontiki-pki;
     kontiki-chaos: apimachinery client client-base kontiki-access kontiki-host kontiki-local-cluster kontiki-proxy linux
         node-agent-network node-agent-runtime proto;
     kontiki-config: apimachinery kontiki-agent kontiki-host kontiki-master;
     kontiki-host: apimachinery;
     kontiki-inspect: api apimachinery client client-base ingress kontiki-access kontiki-admin kontiki-api kontiki-host
-        node-agent node-agent-network scheduler store;
+        node-agent-network scheduler store;
     kontiki-local-cluster: apimachinery apiserver client controllers kontiki-access kontiki-admin kontiki-agent
         kontiki-config kontiki-host kontiki-master kontiki-pki kontiki-preflight kontiki-proxy linux node-agent
         node-agent-network node-agent-runtime sys;
@@ -56,7 +56,7 @@ const EDGES: &str = "
     kontiki-proxy: client ingress kontiki-access kontiki-host kontiki-pki;
     kontiki-shim:;
     kontiki-simulate: apimachinery client kontiki-access kontiki-api kontiki-host;
-    kontiki-upgrade: kontiki-access kontiki-host store;
+    kontiki-upgrade: apimachinery kontiki-access kontiki-host store;
     linux:;
     node-agent: apimachinery client client-base kontiki-api linux node-agent-network node-agent-runtime proto sys;
     node-agent-network: apimachinery client corefile kontiki-api linux node-agent-wireguard sys;
