@@ -82,9 +82,9 @@ fn two_of_five_serve_no_read() {
 }
 
 /// What a deposed leader finds of its successor's key, when the answers to its last entries arrive during the read.
-fn read_while_late_answers_come(injected_bug: Option<InjectedBug>) -> Option<i64> {
+fn read_while_late_answers_come() -> Option<i64> {
     let story = async {
-        let (cluster, leader, followers) = settled(&Rng::new(1), 3, injected_bug).await?;
+        let (cluster, leader, followers) = settled(&Rng::new(1), 3, None).await?;
         let _closing = cluster.net.closing();
         let member = |place| cluster.member(place).expect("it runs");
         followers.iter().for_each(|follower| cluster.net.cut(*follower, leader));
@@ -107,14 +107,13 @@ fn read_while_late_answers_come(injected_bug: Option<InjectedBug>) -> Option<i64
 
 #[test]
 fn late_answers_confirm_no_read() {
-    assert_eq!(read_while_late_answers_come(None), None);
-    assert_eq!(read_while_late_answers_come(Some(InjectedBug::LateAnswerConfirms)), Some(0), "the story shows the bug");
+    assert_eq!(read_while_late_answers_come(), None);
 }
 
 /// Whether a new leader begins to remove its predecessor while it can send heartbeats, but no entries.
-fn changes_before_its_first_commit(injected_bug: Option<InjectedBug>) -> bool {
+fn changes_before_its_first_commit() -> bool {
     let story = async {
-        let (cluster, former, _) = settled(&Rng::new(1), 3, injected_bug).await?;
+        let (cluster, former, _) = settled(&Rng::new(1), 3, None).await?;
         let _closing = cluster.net.closing();
         cluster.net.refuse_entries();
         cluster.crash(former, Crash::Process);
@@ -135,8 +134,7 @@ fn changes_before_its_first_commit(injected_bug: Option<InjectedBug>) -> bool {
 
 #[test]
 fn a_new_leader_commits_an_entry_before_it_changes_the_voters() {
-    assert!(!changes_before_its_first_commit(None));
-    assert!(changes_before_its_first_commit(Some(InjectedBug::ChangeBeforeFirstCommit)), "the story shows the bug");
+    assert!(!changes_before_its_first_commit());
 }
 
 #[test]

@@ -190,7 +190,7 @@ fn calls_between_members_of_any_bytes_are_refused_or_read() {
         assert!((1..rounds(5000) / 2).contains(&read.count()));
     }
     let (vote, last) = (Vote::new_committed(3, 1), Some(LogId::new_term_index(3, 9)));
-    fuzz(&VoteRequest::<Types>::new(vote, last));
+    fuzz(&codec::VoteMessage::from(VoteRequest::new(vote, last)));
     fuzz(&VoteResponse::<Types>::new(vote, last, true));
     fuzz(&TransferLeaderRequest::<Types>::new(vote, 2, last));
     fuzz(&crate::raft::state_machine::meta(&StateMachine::new().view()).unwrap());

@@ -6,5 +6,6 @@ pub(crate) mod disk_space;
 pub(crate) mod hash_check;
 pub(crate) mod leader_tasks;
 pub(crate) mod log_compaction;
+pub(crate) mod log_positions;
 pub(crate) mod physical_compaction;
 pub(crate) mod scrub;

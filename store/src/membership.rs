@@ -19,12 +19,13 @@ use proto::raftpb::{CommandError, Frame};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    consensus::{leadership::Leadership, lessor::Lessor, progress::ALIVE, replica::Replica},
-    env::{InjectedBug, Traffic},
+    consensus::{lessor::Lessor, progress::ALIVE, replica::Replica},
+    env::Traffic,
     error::Error,
     membership::disk_reports::Space,
     raft::{
         network::CallKind,
+        peers,
         type_config::{LogId, MemberInfo, Types},
     },
 };
@@ -195,7 +196,7 @@ impl Cluster {
         match answer {
             Ok(answer) => serde_json::from_slice(&answer.into_inner().body).ok(),
             Err(status) => {
-                tracing::debug!(%status, "the leader did not respond");
+                tracing::debug!(parent: &peers::span(leader), %status, "the leader did not respond");
                 None
             }
         }
@@ -226,35 +227,17 @@ impl Cluster {
         }
     }
 
-    /// Every change of the membership goes through here. Voters that lose their vote stay as learners if they are retained.
-    ///
-    /// A leader may begin one only when it has committed an entry of its term: an earlier leader may have another change in its
-    /// log, with a quorum that shares nobody with this one's, and could still be elected by that. openraft 0.10.0-alpha.37 does not
-    /// see to this.
-    async fn propose_change(
-        &self,
-        change: ChangeMembers<u64, MemberInfo>,
-        retain: bool,
-        condition: Option<Precondition<Types>>,
-    ) -> Result<(), Failure> {
-        let Leadership { term, acting, .. } = *self.replica.leadership.borrow();
-        if !acting && !self.replica.env.has(InjectedBug::ChangeBeforeFirstCommit) {
-            return Err(Failure::Busy);
-        }
-        let same_term =
-            Precondition::CommittedLeaderId { committed_leader_id: LogId::new_term_index(term, 0).leader_id };
-        self.replica.raft.change_membership_if(change, retain, [same_term].into_iter().chain(condition)).await?;
+    /// Voters that lose their vote stay as learners.
+    async fn change(&self, change: ChangeMembers<u64, MemberInfo>) -> Result<(), Failure> {
+        self.replica.raft.change_membership(change, true).await?;
         Ok(())
-    }
-
-    async fn change(&self, change: ChangeMembers<u64, MemberInfo>, retain: bool) -> Result<(), Failure> {
-        self.propose_change(change, retain, None).await
     }
 
     /// A change that was derived from [`Self::latest_members`], and is void if they have changed since.
     async fn change_if(&self, version: Option<LogId>, change: ChangeMembers<u64, MemberInfo>) -> Result<(), Failure> {
-        self.propose_change(change, true, Some(Precondition::LastMembershipLogId { last_membership_log_id: version }))
-            .await
+        let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: version };
+        self.replica.raft.change_membership_if(change, true, [unchanged]).await?;
+        Ok(())
     }
 
     /// The members in the log, committed or not, and the entry that holds them.
@@ -321,13 +304,13 @@ impl Cluster {
             return Err(Failure::NotLeader);
         }
         if member.learner {
-            self.change(ChangeMembers::RemoveNodes([id].into()), false).await?;
+            self.change(ChangeMembers::RemoveNodes([id].into())).await?;
             return Ok(0);
         }
         let voters = self.voters_without(id, others);
         // One change: the one that goes loses its vote as another one gets or gives up its own.
-        self.change(ChangeMembers::ReplaceAllVoters(voters), true).await?;
-        self.change(ChangeMembers::RemoveNodes([id].into()), false).await?;
+        self.change(ChangeMembers::ReplaceAllVoters(voters)).await?;
+        self.change(ChangeMembers::RemoveNodes([id].into())).await?;
         Ok(0)
     }
 
@@ -342,7 +325,7 @@ impl Cluster {
                 None => tokio::time::sleep(LOOK_AGAIN).await,
             }
         };
-        self.change(ChangeMembers::ReplaceAllVoters([heir].into()), true).await?;
+        self.change(ChangeMembers::ReplaceAllVoters([heir].into())).await?;
         Ok(())
     }
 
@@ -401,8 +384,8 @@ impl Cluster {
     pub(crate) async fn replace_voter(&self, lost: u64, heir: u64) -> bool {
         let mut others: BTreeSet<u64> = self.replica.raft.voter_ids().filter(|voter| *voter != lost).collect();
         let voters = if others.insert(heir) { others } else { self.voters_without(lost, others) };
-        let replaced = self.change(ChangeMembers::ReplaceAllVoters(voters), true).await.is_ok();
-        replaced && self.change(ChangeMembers::RemoveNodes([lost].into()), false).await.is_ok()
+        let replaced = self.change(ChangeMembers::ReplaceAllVoters(voters)).await.is_ok();
+        replaced && self.change(ChangeMembers::RemoveNodes([lost].into())).await.is_ok()
     }
 
     /// Takes a member that is gone out of the group; one with a vote first loses that to a learner that comes in its place.
@@ -410,7 +393,7 @@ impl Cluster {
         if self.replica.raft.voter_ids().any(|voter| voter == former) {
             return self.replace_voter(former, heir).await;
         }
-        self.change(ChangeMembers::RemoveNodes([former].into()), false).await.is_ok()
+        self.change(ChangeMembers::RemoveNodes([former].into())).await.is_ok()
     }
 
     /// Whether a member belongs to the group, by the word of a leader with whom a quorum agrees.
@@ -457,7 +440,7 @@ impl Cluster {
     }
 
     async fn add_voters(&self, ids: BTreeSet<u64>) -> Result<i64, Failure> {
-        self.change(ChangeMembers::AddVoterIds(ids), true).await?;
+        self.change(ChangeMembers::AddVoterIds(ids)).await?;
         Ok(0)
     }
 

@@ -2,15 +2,14 @@
 //!
 //! Nothing outside this directory and the handle's own modules knows openraft's types.
 
-pub(crate) mod acknowledgements;
 pub(crate) mod applied;
 pub(crate) mod batch;
 pub(crate) mod clock;
 pub(crate) mod codec;
 pub(crate) mod commit_delay;
+pub(crate) mod failed_transfer;
 pub(crate) mod fingerprints;
 pub(crate) mod forward;
-pub(crate) mod guards;
 mod heartbeat;
 pub(crate) mod latency;
 pub(crate) mod log_storage;
@@ -44,15 +43,14 @@ pub(crate) fn config(cluster_id: u64, timing: Timing) -> Result<Config, ConfigEr
         // The longer one is the lease. All of them grow with the measured latency: see `clock`.
         election_timeout_min: millis(timing.election_max).saturating_sub(1),
         election_timeout_max: millis(timing.election_max),
-        // `election` decides when to stand and when to send a heartbeat. openraft's tick would wake every member 125 times a second.
+        // `election` decides when to stand and when to send a heartbeat.
         enable_elect: false,
         enable_tick: false,
         enable_pre_vote: Some(true),
         // A member that came back with less than it had acknowledged gets the entries again; openraft warns of it. Refusing would
         // leave it without them for as long as this leader leads, and the group one loss from standing still.
         allow_log_reversion: Some(true),
-        // A restarted leader stands for election like everybody else: its state may be behind, and so may the commit index that it
-        // would give to reads.
+        // A restarted leader waits its turn like everybody else: it may have a successor, whom its election would depose.
         enable_leader_restore: Some(false),
         max_payload_entries: ENTRIES_PER_REQUEST_MAX,
         // When to checkpoint and what to purge is decided by bytes, which openraft does not count.

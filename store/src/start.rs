@@ -5,7 +5,6 @@ pub(crate) mod consensus_thread;
 use std::{collections::BTreeMap, pin::Pin, sync::Arc, time::Duration};
 
 use futures_util::FutureExt;
-use openraft::rt::watch::WatchReceiver as _;
 use proto::raftpb::{raft_server::RaftServer, reads_server::ReadsServer};
 use tokio::{
     runtime::Handle,
@@ -31,13 +30,13 @@ use crate::{
     },
     env::{Audience, Env, RealSockets, Routes, Serving, Subject},
     error::start::StartError,
-    maintenance::{disk_space, leader_tasks, log_compaction, scrub},
+    maintenance::{disk_space, leader_tasks, log_compaction, log_positions, scrub},
     member::{Inner, peer_service::Server, read_service::ReadService, removal, store::Store},
     membership::{self, feature_level},
     raft::{
         self, Raft, batch,
         forward::Forwarder,
-        log_storage::LogStorage,
+        log_storage::{self, LogStorage},
         network::Network,
         peers::{MESSAGE_BYTES_MAX, Peers},
         runtime::Runtime,
@@ -154,6 +153,7 @@ async fn open_files(
     let (state, wal) = tokio::join!(biased; state, wal);
     let ((state, persistence), wal) = (state.map_err(did_not_start)??, wal.map_err(did_not_start)??);
     persistence.check_log(&state.view(), &wal)?;
+    log_storage::purge_superseded(&wal, state.view().position()).await.map_err(did_not_start)?;
     Ok((wal, state, Arc::new(persistence)))
 }
 
@@ -235,8 +235,7 @@ fn spawn_tasks(
     closed: mpsc::Receiver<Subject>,
 ) {
     let Inner { replica, cluster, compactor, .. } = &**inner;
-    let (raft, peers, changes) = (replica.raft.clone(), replica.peers.clone(), replica.leader_changes.clone());
-    replica.spawn(leadership::follow(raft, peers, replica.applied.follow(), leadership, changes));
+    replica.spawn(leadership::follow(replica.clone(), leadership));
     replica.spawn(rounds.run(Arc::downgrade(replica)));
     replica.spawn(deferred::write_when_due(Arc::downgrade(replica)));
     replica.spawn(election::watch_connections(replica.election.clone(), closed));
@@ -253,23 +252,9 @@ fn spawn_tasks(
     replica.spawn(scrub::run(Arc::downgrade(compactor)));
     replica.spawn(log_compaction::tend_log(Arc::downgrade(compactor)));
     replica.spawn(log_compaction::run(Arc::downgrade(compactor)));
-    replica.spawn(watch_health(replica.raft.clone(), replica.shutdown.clone()));
-}
-
-/// A member whose consensus has ended for another reason than a stop is of no use to anybody.
-async fn watch_health(raft: Raft, shutdown: CancellationToken) {
-    // The sender of these metrics ends with the consensus task. The others would wake this one at every step of the group.
-    let mut server = raft.server_metrics();
-    while server.changed().await.is_ok() {}
-
-    let state = raft.metrics().borrow_watched().running_state.clone();
-    match state {
-        Err(openraft::errors::Fatal::Stopped) => return,
-        Err(fatal) => tracing::error!(%fatal, "this member has stopped participating"),
-        // It is gone without a word: it panicked.
-        Ok(()) => tracing::error!("this member's consensus task has ended; stopping"),
+    if cfg!(debug_assertions) {
+        replica.spawn(log_positions::watch(compactor));
     }
-    shutdown.cancel();
 }
 
 fn serve(

@@ -78,12 +78,13 @@ impl Cluster {
             client_urls: vec![client_url(id)],
             learner: true,
         };
+        let options = store::JoinOptions { replaces, feature_level: Some(store::command::FEATURE_LEVEL) };
         let deadline = Instant::now() + TIMEOUT;
         while replaces.is_some() || Instant::now() < deadline {
             let through = self.places().into_iter().filter_map(|place| self.member(place)).collect::<Vec<_>>();
             if !through.is_empty()
                 && let through = self.rng.pick(&through)
-                && through.member_join(member.clone(), replaces).await.is_ok()
+                && through.member_join(member.clone(), options).await.is_ok()
             {
                 {
                     let mut state = self.state.lock();

@@ -217,7 +217,7 @@ impl JoinService {
         let others = others.filter_map(|member| Some((member.id, member.peer_urls.into_iter().next()?))).collect();
         let mut options = JoinOptions::default();
         (options.replaces, options.feature_level) = (replaces, Some(request.feature_level));
-        let added = self.store.member_join_with(member, options).await;
+        let added = self.store.member_join(member, options).await;
         added.context("the store did not accept the new member")?;
         self.use_master_token(&token).await?;
         tracing::info!(name = request.name, member = format!("{:016x}", request.member_id), "master admitted");

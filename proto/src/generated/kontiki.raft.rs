@@ -156,7 +156,7 @@ pub struct SnapshotChunk {
 pub struct ForwardRequest {
     #[prost(message, repeated, tag = "1")]
     pub commands: ::prost::alloc::vec::Vec<ForwardedCommand>,
-    /// The sender sees by itself what is applied. Older builds do not, and are answered in any case.
+    /// The sender sees by itself what is applied. Always set: a leader of 0.5.0 reads it.
     #[prost(bool, tag = "2")]
     pub refusals_only: bool,
 }
@@ -182,13 +182,10 @@ pub struct ForwardedAnswer {
     pub not_leader: bool,
     #[prost(uint64, tag = "4")]
     pub leader: u64,
-    /// The log index at which the command was applied.
-    #[prost(uint64, tag = "5")]
-    pub index: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadIndexRequest {
-    /// The caller's own, looked up after its reads began: it counts toward the quorum then. Older builds say none.
+    /// The caller's own, looked up after its reads began: it counts toward the quorum then.
     #[prost(uint64, tag = "1")]
     pub term: u64,
 }
@@ -329,7 +326,7 @@ pub mod raft_client {
             req.extensions_mut().insert(GrpcMethod::new("kontiki.raft.Raft", "Append"));
             self.inner.streaming(req, path, codec).await
         }
-        /// Vote, pre-vote, leader transfer and single appends.
+        /// Votes, leadership transfers, probes and other single calls.
         pub async fn call(
             &mut self,
             request: impl tonic::IntoRequest<super::Frame>,
@@ -394,7 +391,7 @@ pub mod raft_client {
             req.extensions_mut().insert(GrpcMethod::new("kontiki.raft.Raft", "Forward"));
             self.inner.streaming(req, path, codec).await
         }
-        /// The leader's commit index, confirmed by a quorum after the caller's reads began.
+        /// The leader's commit index, confirmed by a quorum after the caller's reads began. Only members of 0.5.0 call it.
         pub async fn read_index(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadIndexRequest>,
@@ -490,7 +487,7 @@ pub mod raft_server {
             &self,
             request: tonic::Request<tonic::Streaming<super::Frame>>,
         ) -> std::result::Result<tonic::Response<Self::AppendStream>, tonic::Status>;
-        /// Vote, pre-vote, leader transfer and single appends.
+        /// Votes, leadership transfers, probes and other single calls.
         async fn call(
             &self,
             request: tonic::Request<super::Frame>,
@@ -511,7 +508,7 @@ pub mod raft_server {
             &self,
             request: tonic::Request<tonic::Streaming<super::ForwardRequest>>,
         ) -> std::result::Result<tonic::Response<Self::ForwardStream>, tonic::Status>;
-        /// The leader's commit index, confirmed by a quorum after the caller's reads began.
+        /// The leader's commit index, confirmed by a quorum after the caller's reads began. Only members of 0.5.0 call it.
         async fn read_index(
             &self,
             request: tonic::Request<super::ReadIndexRequest>,
@@ -971,7 +968,7 @@ pub mod reads_client {
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
     /// What linearizable reads ask, on streams that stay open: a call for each question would cost more than the reads. One question is
-    /// out at a time. Members that lack this service are asked through Raft.
+    /// out at a time.
     #[derive(Debug, Clone)]
     pub struct ReadsClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1139,7 +1136,7 @@ pub mod reads_server {
         ) -> std::result::Result<tonic::Response<Self::TermsStream>, tonic::Status>;
     }
     /// What linearizable reads ask, on streams that stay open: a call for each question would cost more than the reads. One question is
-    /// out at a time. Members that lack this service are asked through Raft.
+    /// out at a time.
     #[derive(Debug)]
     pub struct ReadsServer<T> {
         inner: Arc<T>,

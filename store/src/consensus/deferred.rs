@@ -16,7 +16,6 @@ use futures_util::future::try_join_all;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use proto::raftpb::{DeferResponse, DeferredPut, Frame, command};
 use tokio::time::{Instant, sleep, timeout};
-use tonic::Code;
 
 use super::{proposals::Proposal, read_index::Witness, replica::Replica};
 use crate::{env::Traffic, error::Error, raft::network::CallKind};
@@ -118,11 +117,8 @@ impl Replica {
                 return self.write_deferred(Flush::of(key)).await;
             }
             let mut client = self.client(leader, Traffic::Control).ok_or(Error::NoLeader)?;
-            match client.call(Frame { kind: CallKind::FlushDeferred as u32, body: key.to_vec().into() }).await {
-                // A leader that does not know the call keeps nothing.
-                Err(status) if status.code() != Code::Unimplemented => Err(Error::NoLeader),
-                _ => Ok(()),
-            }
+            let request = Frame { kind: CallKind::FlushDeferred as u32, body: key.to_vec().into() };
+            client.call(request).await.map(drop).map_err(|_| Error::NoLeader)
         };
         tokio::select! {
             biased;

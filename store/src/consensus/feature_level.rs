@@ -7,7 +7,6 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::join_all;
 use proto::raftpb::Frame;
-use tonic::{Code, Status};
 
 use super::replica::Replica;
 use crate::{
@@ -26,15 +25,6 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The lowest level among the members.
 pub(crate) fn cluster_level(members: &BTreeMap<u64, MemberInfo>) -> u32 {
     members.values().map(MemberInfo::feature_level).min().unwrap_or(FIRST_FEATURE_LEVEL)
-}
-
-/// The level in a member's response; `None` if the call failed.
-fn reported(response: Result<Frame, Status>) -> Option<u32> {
-    match response {
-        Ok(frame) => serde_json::from_slice(&frame.body).ok(),
-        // The first release does not know the call.
-        Err(status) => (status.code() == Code::Unimplemented).then_some(FIRST_FEATURE_LEVEL),
-    }
 }
 
 impl Replica {
@@ -88,19 +78,7 @@ impl Replica {
         }
         let mut client = self.client(id, Traffic::Control)?;
         let request = Frame { kind: CallKind::FeatureLevel as u32, ..Frame::default() };
-        let response = tokio::time::timeout(REPORT_TIMEOUT, client.call(request)).await.ok()?;
-        reported(response.map(tonic::Response::into_inner))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_member_that_does_not_know_the_call_is_at_the_first_level() {
-        assert_eq!(reported(Ok(Frame { kind: 0, body: "3".into() })), Some(3));
-        assert_eq!(reported(Err(Status::unimplemented("this member does not know calls of kind 10"))), Some(1));
-        assert_eq!(reported(Err(Status::unavailable("connection refused"))), None);
+        let response = tokio::time::timeout(REPORT_TIMEOUT, client.call(request)).await.ok()?.ok()?;
+        serde_json::from_slice(&response.into_inner().body).ok()
     }
 }

@@ -13,7 +13,6 @@ use proto::raftpb::Frame;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tonic::Code;
 
 use super::{
     health::{link::Link, verdict::Report},
@@ -37,20 +36,17 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 static LOAD: [u8; 2000] = [0; 2000];
 
 /// The response to a probe without a load, as JSON.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 pub(crate) struct ProbeResponse {
     #[serde(flatten)]
-    flushes: Option<Flushes>,
-    /// Empty from releases up to 0.3.0.
-    #[serde(default)]
+    flushes: Flushes,
     report: Report,
 }
 
 /// The result of one probe.
 pub(crate) struct Probed {
     pub(crate) round_trip: Duration,
-    /// `None` from a member of an earlier version.
-    pub(crate) flushes: Option<Flushes>,
+    pub(crate) flushes: Flushes,
     pub(crate) report: Report,
 }
 
@@ -60,16 +56,13 @@ impl Replica {
         let mut client = self.peers.client(id, Traffic::Control).ok()?;
         let sent = Instant::now();
         let probe = Frame { kind: CallKind::Probe as u32, body: Bytes::new() };
-        let ProbeResponse { flushes, report } = match timeout(limit, client.call(probe)).await.ok()? {
-            Ok(response) => serde_json::from_slice(&response.into_inner().body).unwrap_or_default(),
-            Err(status) if status.code() == Code::Unimplemented => ProbeResponse::default(),
-            Err(_) => return None,
-        };
+        let response = timeout(limit, client.call(probe)).await.ok()?.ok()?;
+        let ProbeResponse { flushes, report } = serde_json::from_slice(&response.into_inner().body).ok()?;
         Some(Probed { round_trip: sent.elapsed(), flushes, report })
     }
 
     pub(crate) fn probe_response(&self) -> ProbeResponse {
-        ProbeResponse { flushes: Some(self.flushes()), report: self.health_report() }
+        ProbeResponse { flushes: self.flushes(), report: self.health_report() }
     }
 
     fn probe_interval(&self) -> Duration {
@@ -157,8 +150,7 @@ async fn probe_member(weak: Weak<Replica>, id: u64) {
             Some(_) if !was_connected => continue,
             Some(Probed { round_trip, flushes, report }) => {
                 replica.health.with_link(id, |link| link.reported(report, round_trip));
-                let flush = flushes.map_or(Duration::ZERO, |flushes| flushes.typical);
-                replica.peers.latency.record(id, round_trip, flush);
+                replica.peers.latency.record(id, round_trip, flushes.typical);
                 replica.evaluate_probes();
                 replica.probe_interval()
             }
@@ -180,7 +172,7 @@ async fn probe_with_load(weak: Weak<Replica>, id: u64) {
         let load = if is_loaded { &LOAD[..] } else { &LOAD[..1] };
         let probe = Frame { kind: CallKind::Probe as u32, body: Bytes::from_static(load) };
         if let Ok(mut client) = replica.peers.client(id, Traffic::Bulk)
-            && client.call(probe).await.err().is_none_or(|status| status.code() == Code::Unimplemented)
+            && client.call(probe).await.is_ok()
         {
             replica.health.with_link(id, Link::echoed);
             pause = replica.probe_interval() * 2;
@@ -198,12 +190,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_with_and_without_reports_read_each_others_flush_times() {
+    fn flush_times_stand_beside_the_report() {
         let time = Duration::from_millis(3);
         let flushes = Flushes { typical: time, worst: time, pending: time, since_last: None };
-        let new = serde_json::to_vec(&ProbeResponse { flushes: Some(flushes), report: Report::default() }).unwrap();
-        assert_eq!(serde_json::from_slice::<Flushes>(&new).unwrap(), flushes);
-        let old = serde_json::to_vec(&flushes).unwrap();
-        assert_eq!(serde_json::from_slice::<ProbeResponse>(&old).unwrap().flushes, Some(flushes));
+        let json = serde_json::to_vec(&ProbeResponse { flushes, report: Report::default() }).unwrap();
+        assert_eq!(serde_json::from_slice::<Flushes>(&json).unwrap(), flushes);
+        assert_eq!(serde_json::from_slice::<ProbeResponse>(&json).unwrap().flushes, flushes);
     }
 }

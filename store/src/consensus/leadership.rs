@@ -1,14 +1,11 @@
 //! Tracks the current term and leader.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering},
-};
+use std::sync::{Arc, atomic::Ordering};
 
 use openraft::{ServerState, rt::watch::WatchReceiver as _};
 use tokio::sync::watch;
 
-use crate::raft::{Raft, peers::Peers, state_machine::Applied};
+use super::replica::Replica;
 
 /// Who leads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -21,14 +18,11 @@ pub struct Leadership {
     pub acting: bool,
 }
 
-/// Follows the Raft instance until it ends; then nobody leads.
-pub(crate) async fn follow(
-    raft: Raft,
-    peers: Peers,
-    mut applied: watch::Receiver<Applied>,
-    leadership: watch::Sender<Leadership>,
-    changes: Arc<AtomicU64>,
-) {
+/// Follows the Raft instance. A requested stop cancels this task first, so if consensus ends, it has failed, and the member stops.
+pub(crate) async fn follow(replica: Arc<Replica>, leadership: watch::Sender<Leadership>) {
+    let Replica { raft, peers, leader_changes, .. } = &*replica;
+    let mut applied = replica.applied.follow();
+    // On a follower these change with every append, so no other task of the store waits for them for long.
     let mut metrics = raft.server_metrics();
     let mut membership = None;
     loop {
@@ -48,7 +42,7 @@ pub(crate) async fn follow(
             tracing::info!(term = now.term, "leads");
         }
         if now.leader.is_some() && now.leader != leadership.borrow().leader {
-            changes.fetch_add(1, Ordering::Relaxed);
+            leader_changes.fetch_add(1, Ordering::Relaxed);
         }
         leadership.send_if_modified(|before| std::mem::replace(before, now) != now);
         let waits_for_own_entry = now.leader == Some(*raft.node_id()) && !now.acting;
@@ -59,4 +53,9 @@ pub(crate) async fn follow(
         }
     }
     leadership.send_modify(|now| *now = Leadership { leader: None, acting: false, ..*now });
+
+    // openraft reports a state machine that panicked as `Stopped`, and its own panic not at all.
+    let error = raft.metrics().borrow_watched().running_state.clone().err();
+    tracing::error!(error = error.map(tracing::field::display), "this member has stopped participating");
+    replica.shutdown.cancel();
 }

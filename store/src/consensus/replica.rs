@@ -15,8 +15,8 @@ use openraft::{
 use prost::Message;
 use proto::etcdserverpb::AlarmType;
 use proto::raftpb::{
-    Command, CommandResponse, ForwardRequest, ForwardResponse, ForwardedAnswer, ForwardedCommand, ReadIndexRequest,
-    ReadIndexResponse, command, command_response, raft_client::RaftClient,
+    Command, CommandResponse, ForwardRequest, ForwardResponse, ForwardedAnswer, ForwardedCommand, ReadIndexResponse,
+    command, command_response, raft_client::RaftClient,
 };
 use tokio::{runtime::Handle, sync::watch, time::Instant};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -38,11 +38,10 @@ use crate::{
     error::Error,
     raft::{
         Raft,
-        acknowledgements::Acknowledgements,
         applied::Progress,
         batch::{Attempt, Batcher},
         forward::Forwarder,
-        peers::Peers,
+        peers::{self, Peers},
         type_config::MemberInfo,
     },
     state_machine::{StateMachine, session::RequestId},
@@ -104,7 +103,10 @@ impl Replica {
     }
 
     pub(crate) fn client(&self, id: u64, traffic: Traffic) -> Option<RaftClient<PeerChannel>> {
-        self.peers.client(id, traffic).inspect_err(|error| tracing::warn!(%error, "cannot reach a member")).ok()
+        self.peers
+            .client(id, traffic)
+            .inspect_err(|error| tracing::warn!(parent: &peers::span(id), %error, "cannot reach a member"))
+            .ok()
     }
 
     pub(crate) fn own_info(&self) -> MemberInfo {
@@ -228,7 +230,7 @@ impl Replica {
                 None => Attempt::Refused,
             };
             match attempt {
-                Attempt::Applied { response, .. } => return Ok(response),
+                Attempt::Applied(response) => return Ok(response),
                 Attempt::Stopped => return Err(Error::Stopped),
                 Attempt::Unknown if self.env.has(InjectedBug::ProposeAnew) => {
                     request_id.session = self.env.identifier();
@@ -270,24 +272,20 @@ impl Replica {
         }
         let mut answers = Vec::new();
         for (id, attempt) in attempts {
-            let answer = ForwardedAnswer { id, ..ForwardedAnswer::default() };
-            answers.push(match attempt.await.unwrap_or(Attempt::Stopped) {
-                Attempt::Applied { response, index } => {
+            match attempt.await.unwrap_or(Attempt::Stopped) {
+                // The member finds the result in its own state.
+                Attempt::Applied(response) => {
                     if response.encoded_len() > BRIEF_ANSWER_BYTES_MAX {
                         drop(self.env.threads.defer_drop(response));
                     }
-                    if request.refusals_only {
-                        continue;
-                    }
-                    ForwardedAnswer { index, ..answer }
                 }
                 // The member asks again with the same request ID, so not knowing the outcome does no harm.
                 Attempt::Refused | Attempt::Unknown => {
                     let leader = self.leadership.borrow().leader.unwrap_or_default();
-                    ForwardedAnswer { not_leader: true, leader, ..answer }
+                    answers.push(ForwardedAnswer { id, not_leader: true, leader });
                 }
                 Attempt::Stopped => return Err(Error::Stopped.into()),
-            });
+            }
         }
         Ok(ForwardResponse { answers })
     }
@@ -306,9 +304,8 @@ impl Replica {
                 ..Default::default()
             });
         }
-        let (raft, acknowledgements) = (self.raft.clone(), self.peers.acknowledgements.clone());
-        let takes_any = self.env.has(InjectedBug::LateAnswerConfirms);
-        self.confirmations.ask(move || Box::pin(confirm(raft, acknowledgements, takes_any))).await
+        let raft = self.raft.clone();
+        self.confirmations.ask(move || Box::pin(confirm(raft))).await
     }
 
     /// The same for a member that asks in this term, which may save the heartbeats.
@@ -322,19 +319,6 @@ impl Replica {
     /// This member's term. The log knows of one before the member has told anybody anything in it; `leadership` may not.
     pub(crate) fn logged_term(&self) -> u64 {
         self.wal.vote().map_or(0, |vote| vote.term)
-    }
-
-    /// One attempt without the streams for reads, here or at the leader.
-    pub(crate) async fn try_read_index(&self, leader: u64) -> Option<u64> {
-        let answer = if leader == self.id() {
-            self.leader_read_index().await.ok()?
-        } else {
-            let mut client = self.client(leader, Traffic::Control)?;
-            let question = ReadIndexRequest { term: self.logged_term() };
-            let limit = self.peers.latency.at_least(LEADER_ANSWER_TIMEOUT);
-            tokio::time::timeout(limit, client.read_index(question)).await.ok()?.ok()?.into_inner()
-        };
-        (!answer.not_leader).then_some(answer.index)
     }
 
     /// Refuses to show a state that differs from the leader's.
@@ -363,23 +347,16 @@ fn with_session(command: &Bytes, session: u64) -> Bytes {
 }
 
 /// Asks a quorum whether this member leads.
-async fn confirm(raft: Raft, acknowledgements: Acknowledgements, takes_any: bool) -> Result<ReadIndexResponse, Error> {
-    let (begun, metrics) = (acknowledgements.now(), raft.server_metrics());
-    loop {
-        let read = match raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
-            Ok(linearizer) => *linearizer.read_log_id().log_id(),
-            Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(ForwardToLeader { leader_id, .. }))) => {
-                return Ok(ReadIndexResponse { not_leader: true, leader: leader_id.unwrap_or_default(), index: 0 });
-            }
-            Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => return Err(Error::NoLeader),
-            Err(RaftError::Fatal(_)) => return Err(Error::Stopped),
-        };
-        // The metrics are one step of a change behind at most, and any quorum of that step meets any of the next.
-        let server = metrics.borrow_watched();
-        let voters = server.membership_config.membership().get_joint_config();
-        // What a read waits for is an entry of the leader's own term.
-        if takes_any || acknowledgements.confirm(*raft.node_id(), read.leader_id.term, begun, voters) {
-            return Ok(ReadIndexResponse { index: read.index, ..ReadIndexResponse::default() });
+async fn confirm(raft: Raft) -> Result<ReadIndexResponse, Error> {
+    match raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
+        Ok(linearizer) => {
+            let index = linearizer.read_log_id().log_id().index;
+            Ok(ReadIndexResponse { index, ..ReadIndexResponse::default() })
         }
+        Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(ForwardToLeader { leader_id, .. }))) => {
+            Ok(ReadIndexResponse { not_leader: true, leader: leader_id.unwrap_or_default(), index: 0 })
+        }
+        Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => Err(Error::NoLeader),
+        Err(RaftError::Fatal(_)) => Err(Error::Stopped),
     }
 }

@@ -13,8 +13,6 @@ pub enum InjectedBug {
     ReadWithoutQuorum,
     /// A leader and the follower that asks it take themselves for a quorum, however many vote.
     TwoAreAQuorum,
-    /// An answer to entries that left before a read began confirms the leader for it.
-    LateAnswerConfirms,
     /// A linearizable read is answered from what this member happens to have.
     ReadWhatIsThere,
     /// A proposal whose outcome is unknown is proposed again as a new one (etcd #14890).
@@ -27,8 +25,8 @@ pub enum InjectedBug {
     ProgressAheadOfEvents,
     /// What a deposed leader takes for an expired lease is revoked by its successor (etcd #15247).
     ExpireUnfenced,
-    /// A new leader changes the membership before it has committed anything.
-    ChangeBeforeFirstCommit,
+    /// The log is purged before a snapshot file holds its entries.
+    PurgeWithoutSnapshot,
 }
 
 impl InjectedBug {

@@ -71,7 +71,7 @@ async fn with_faster_disks(cluster: &Cluster) -> BTreeSet<u64> {
 
 /// Whether a member would serve writes faster than a leader whose flush has been `pending` for so long.
 fn is_better_off(other: &Probed, pending: Duration) -> bool {
-    let Some(flushes) = other.flushes else { return pending >= LONG_STALL };
+    let flushes = other.flushes;
     // A disk that has not been used during the stall may be just as stalled.
     let has_flushed = flushes.since_last.is_some_and(|since| since < pending);
     let flush = if pending >= LONG_STALL { flushes.typical } else { flushes.worst }.max(flushes.pending);
@@ -88,16 +88,14 @@ mod tests {
         let ms = Duration::from_millis;
         let healthy = Flushes { typical: ms(2), worst: ms(10), pending: ms(0), since_last: Some(ms(20)) };
         let cases = [
-            (Some(healthy), 1, 200, true, "a healthy disk"),
-            (Some(healthy), 1, 0, false, "the stall is over"),
-            (Some(healthy), 150, 200, false, "far away"),
-            (Some(Flushes { pending: ms(190), ..healthy }), 1, 200, false, "the same stall"),
-            (Some(Flushes { since_last: Some(ms(900)), ..healthy }), 1, 200, false, "not used since"),
-            (Some(Flushes { worst: ms(150), ..healthy }), 1, 500, false, "stalls just as much"),
-            (Some(Flushes { worst: ms(3000), ..healthy }), 1, 2000, true, "stalled earlier, works now"),
-            (Some(Flushes { typical: ms(1500), ..healthy }), 1, 2000, false, "always slow"),
-            (None, 1, 500, false, "an earlier version does not report"),
-            (None, 1, 2000, true, "but is better than a disk that hangs"),
+            (healthy, 1, 200, true, "a healthy disk"),
+            (healthy, 1, 0, false, "the stall is over"),
+            (healthy, 150, 200, false, "far away"),
+            (Flushes { pending: ms(190), ..healthy }, 1, 200, false, "the same stall"),
+            (Flushes { since_last: Some(ms(900)), ..healthy }, 1, 200, false, "not used since"),
+            (Flushes { worst: ms(150), ..healthy }, 1, 500, false, "stalls just as much"),
+            (Flushes { worst: ms(3000), ..healthy }, 1, 2000, true, "stalled earlier, works now"),
+            (Flushes { typical: ms(1500), ..healthy }, 1, 2000, false, "always slow"),
         ];
         for (flushes, round_trip, pending, expected, what) in cases {
             assert_eq!(

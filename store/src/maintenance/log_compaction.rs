@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::{
     consensus::replica::Replica,
-    env::throttle::REST_FACTOR,
+    env::{InjectedBug, throttle::REST_FACTOR},
     membership::Cluster,
     state_machine::Position,
     storage::{checkpoint::Outline, persistence::Persistence},
@@ -134,12 +134,14 @@ async fn shorten_log(compactor: &Compactor) {
         return;
     }
     let applied = compactor.replica.applied.last().index;
-    let keep_after =
-        compactor.replica.wal.position_before_last_bytes(limits.log_bytes_keep).map(|position| position.index);
-    let Some(upto) = keep_after.filter(|upto| *upto < applied) else { return };
+    let keep_after = compactor.replica.wal.position_before_last_bytes(limits.log_bytes_keep);
+    let Some(upto) = keep_after.filter(|upto| upto.index < applied) else { return };
+    if compactor.replica.env.has(InjectedBug::PurgeWithoutSnapshot) {
+        return drop(compactor.replica.wal.purge(upto).await);
+    }
     let (saved, purged) =
         (compactor.persistence.saved().map(|at| at.index), compactor.replica.wal.purged().map(|at| at.index));
-    let ended = match purgeable(upto, saved, purged) {
+    let ended = match purgeable(upto.index, saved, purged) {
         Some(upto) => compactor.replica.raft.trigger().purge_log(upto).await,
         None if !has_room_for_snapshot(compactor) => return,
         None => compactor.replica.raft.trigger().snapshot().await,

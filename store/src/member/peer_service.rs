@@ -1,10 +1,19 @@
 //! The gRPC service for peers: Raft messages, forwarded proposals, ReadIndex and membership requests.
 
-use std::{collections::VecDeque, io, pin::Pin, sync::Arc};
+use std::{
+    collections::VecDeque,
+    io,
+    pin::Pin,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt as _, future, stream};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
+use openraft::{
+    Snapshot,
+    raft::{AppendEntriesRequest, TransferLeaderRequest},
+};
 use parking_lot::Mutex;
 use prost::Message as _;
 use proto::raftpb::{
@@ -13,16 +22,19 @@ use proto::raftpb::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 use tonic::{Request, Response, Status, Streaming};
+use tracing::Instrument as _;
 
 use crate::{
-    consensus::{deferred::Flush, read_index::Witness},
+    consensus::{deferred::Flush, read_index::Witness, replica::Replica},
     env::Subject,
     error::Error,
     member::Inner,
     raft::{
-        codec, fingerprints,
-        guards::snapshot_install::Installer,
+        codec::{self, VoteMessage},
+        fingerprints, log_storage,
         network::{CallKind, SnapshotHeader},
+        peers,
+        state_machine::SnapshotData,
         type_config::{Types, Vote},
     },
 };
@@ -30,17 +42,106 @@ use crate::{
 /// Messages with one member's proposals under way at once; more wait in the stream.
 const FORWARDED_MAX: usize = 256;
 
+/// A disk is taken to hang when a flush has lasted so long. The limit grows with the measured latency.
+const FLUSH_HANGS: Duration = Duration::from_millis(500);
+/// Between two looks at a disk that hangs.
+const LOOK_AGAIN: Duration = Duration::from_millis(10);
+
 type Out<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// The service of one member.
 pub(crate) struct Server {
     store: Arc<Inner>,
-    installer: Installer,
 }
 
 impl Server {
     pub(crate) fn new(store: Arc<Inner>) -> Self {
-        Self { store, installer: Installer::default() }
+        Self { store }
+    }
+
+    async fn answer_call(&self, sender: u64, Frame { kind, body }: Frame) -> Result<Frame, Status> {
+        let raft = &self.store.replica.raft;
+        let answer = match CallKind::from_number(kind) {
+            Some(CallKind::Vote) => {
+                let question: VoteMessage = decode(&body)?;
+                check_speaker(&question.vote, sender)?;
+                let own = log_storage::vote(&self.store.replica.wal);
+                let answer = raft.vote(question.into_request(own)).await.map_err(unavailable)?;
+                if answer.vote_granted {
+                    self.store.replica.election.voted();
+                    self.store.replica.peers.quorum.voted();
+                }
+                encode(&answer)?
+            }
+            Some(CallKind::PreVote) => {
+                let question: VoteMessage = decode(&body)?;
+                check_speaker(&question.vote, sender)?;
+                if self.store.replica.shuns(sender) {
+                    return Err(unavailable("the candidate is impaired"));
+                }
+                encode(&raft.pre_vote(question.into_request(None)).await.map_err(unavailable)?)?
+            }
+            Some(CallKind::TransferLeader) => {
+                let question: TransferLeaderRequest<Types> = decode(&body)?;
+                check_speaker(question.from_leader(), sender)?;
+                if *question.to_node_id() == self.store.replica.id() {
+                    self.store.replica.accepts_leadership()?;
+                }
+                // It waits for this member's disk, for as long as the member's clock allows.
+                let clock = self.store.replica.peers.latency.clock.clone();
+                let answer = clock.scope(raft.handle_transfer_leader(question)).await;
+                encode(&answer.map_err(unavailable)?)?
+            }
+            Some(CallKind::Hello) => {
+                self.store.replica.peers.hear(sender, std::str::from_utf8(&body).map_err(invalid)?);
+                // Who probes is there, and need not wait for the next attempt to reach it.
+                raft.trigger().reset_backoff([sender]).await.map_err(unavailable)?;
+                Bytes::new()
+            }
+            Some(CallKind::Probe) if body.is_empty() => encode(&self.store.replica.probe_response())?,
+            Some(CallKind::Probe) => body,
+            Some(CallKind::HashCheck) => {
+                let question = HashCheck::decode(body).map_err(invalid)?;
+                self.store.replica.state.noted_at(question.index).encode_to_vec().into()
+            }
+            Some(CallKind::SnapshotProgress) => {
+                let question: SnapshotHeader = decode(&body)?;
+                encode(&self.store.persistence.pieces_received(question.transfer()).await)?
+            }
+            Some(CallKind::FeatureLevel) => encode(&self.store.replica.features.level)?,
+            Some(CallKind::Defer) => {
+                let DeferRequest { term, puts } = DeferRequest::decode(body).map_err(invalid)?;
+                let kept = self.store.replica.keep_deferred(Some(Witness { id: sender, term }), &puts).await;
+                kept.unwrap_or_default().encode_to_vec().into()
+            }
+            Some(CallKind::FlushDeferred) => {
+                self.store.replica.write_deferred(Flush::of(&body)).await?;
+                Bytes::new()
+            }
+            Some(CallKind::Append | CallKind::Commit | CallKind::AppendWithoutQuorum) | None => {
+                return Err(Status::unimplemented(format!("this member does not know calls of kind {kind}")));
+            }
+        };
+        Ok(Frame { kind, body: answer })
+    }
+
+    async fn receive_snapshot(&self, sender: u64, mut chunks: Streaming<SnapshotChunk>) -> Result<Frame, Status> {
+        let Some(first) = chunks.message().await? else { return Err(invalid("a snapshot without a header")) };
+        let header: SnapshotHeader = decode(&first.data)?;
+        check_speaker(&header.vote, sender)?;
+        self.store.replica.check_snapshot_end(header.vote, header.meta.last_log_id)?;
+        let blocks = chunks.map(|chunk| chunk.map(|chunk| chunk.data).map_err(io::Error::other));
+        let received =
+            self.store.persistence.receive(header.transfer(), header.first, blocks, self.store.replica.state.view());
+        let received = received.await.map_err(|error| {
+            tracing::warn!(%error, "a snapshot was not received completely");
+            Status::data_loss(error.to_string())
+        })?;
+        self.store.replica.check_snapshot(header.vote, &received).await?;
+        let snapshot = Snapshot { meta: header.meta, snapshot: SnapshotData::Received(received) };
+        let answer = self.store.replica.raft.install_full_snapshot(header.vote, snapshot);
+        let answer = answer.await.map_err(unavailable)?;
+        Ok(Frame { kind: 0, body: encode(&answer)? })
     }
 }
 
@@ -82,6 +183,18 @@ fn decode_append(frame: Result<Frame, Status>, sender: u64) -> Result<AppendEntr
     Ok(request)
 }
 
+/// Holds back a response to the leader while this member's disk hangs.
+///
+/// openraft answers a heartbeat without the disk. The leader would count a member that can store nothing as alive, and never
+/// replace it.
+async fn unless_disk_hangs<T>(replica: Weak<Replica>, response: T) -> T {
+    let hangs = |replica: Arc<Replica>| replica.wal.fsync_pending() > replica.peers.latency.at_least(FLUSH_HANGS);
+    while replica.upgrade().is_some_and(hangs) {
+        tokio::time::sleep(LOOK_AGAIN).await;
+    }
+    response
+}
+
 #[tonic::async_trait]
 impl raft_server::Raft for Server {
     type AppendStream = Out<Frame>;
@@ -97,8 +210,10 @@ impl raft_server::Raft for Server {
         let asked = waited_for.clone();
         let refusal = Arc::<Mutex<Option<Status>>>::default();
         let refused = refusal.clone();
+        let span = peers::span(sender);
         // A frame that is broken or refused ends the input; what came before it is answered.
         let input = request.into_inner().scan((), move |(), frame| {
+            let _entered = span.enter();
             let kind = frame.as_ref().map_or(0, |frame| frame.kind);
             let is_notice = kind == CallKind::Commit as u32;
             let has_quorum = (!is_notice).then_some(kind != CallKind::AppendWithoutQuorum as u32);
@@ -115,8 +230,6 @@ impl raft_server::Raft for Server {
             });
             future::ready(request.inspect_err(|status| tracing::debug!(%status, "a stream of entries ended")).ok())
         });
-        let installer = self.installer.clone();
-        let input = input.then(move |request| installer.clone().admit(request));
         let answers = self.store.replica.raft.stream_append(input).filter_map(move |answer| {
             let is_waited_for = waited_for.lock().pop_front().unwrap_or(true);
             future::ready(match answer {
@@ -125,6 +238,8 @@ impl raft_server::Raft for Server {
                 Err(fatal) => Some(Err(unavailable(fatal))),
             })
         });
+        let replica = Arc::downgrade(&self.store.replica);
+        let answers = answers.then(move |answer| unless_disk_hangs(replica.clone(), answer));
         // After an error, the leader pauses before it tries again.
         let refusal = stream::iter(std::iter::from_fn(move || refusal.lock().take().map(Err)));
         Ok(Response::new(Box::pin(answers.chain(refusal))))
@@ -132,96 +247,12 @@ impl raft_server::Raft for Server {
 
     async fn call(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let sender = sender(&request)?;
-        let Frame { kind, body } = request.into_inner();
-        let raft = &self.store.replica.raft;
-        let answer = match CallKind::from_number(kind) {
-            Some(CallKind::Vote) => {
-                let question: VoteRequest<Types> = decode(&body)?;
-                check_speaker(&question.vote, sender)?;
-                let answer = raft.vote(question).await.map_err(unavailable)?;
-                if answer.vote_granted {
-                    self.store.replica.election.voted();
-                    self.store.replica.peers.quorum.voted();
-                }
-                encode(&answer)?
-            }
-            Some(CallKind::PreVote) => {
-                let question: VoteRequest<Types> = decode(&body)?;
-                check_speaker(&question.vote, sender)?;
-                if self.store.replica.shuns(sender) {
-                    return Err(unavailable("the candidate is impaired"));
-                }
-                encode(&raft.pre_vote(question).await.map_err(unavailable)?)?
-            }
-            Some(CallKind::TransferLeader) => {
-                let question: TransferLeaderRequest<Types> = decode(&body)?;
-                check_speaker(question.from_leader(), sender)?;
-                if *question.to_node_id() == self.store.replica.id() {
-                    self.store.replica.accepts_leadership()?;
-                }
-                // It waits for this member's disk, for as long as the member's clock allows.
-                let clock = self.store.replica.peers.latency.clock.clone();
-                let answer = clock.scope(raft.handle_transfer_leader(question)).await;
-                encode(&answer.map_err(unavailable)?)?
-            }
-            Some(CallKind::Append) => {
-                let question = decode_append(Ok(Frame { kind, body }), sender)?;
-                self.store.replica.check_append(&question, Vec::new(), None)?;
-                let question = self.installer.clone().admit(question).await;
-                let answer: AppendEntriesResponse<Types> = raft.append_entries(question).await.map_err(unavailable)?;
-                encode(&answer)?
-            }
-            Some(CallKind::Hello) => {
-                self.store.replica.peers.hear(sender, std::str::from_utf8(&body).map_err(invalid)?);
-                // Who probes is there, and need not wait for the next attempt to reach it.
-                raft.trigger().reset_backoff([sender]).await.map_err(unavailable)?;
-                Bytes::new()
-            }
-            Some(CallKind::Probe) if body.is_empty() => encode(&self.store.replica.probe_response())?,
-            Some(CallKind::Probe) => body,
-            Some(CallKind::HashCheck) => {
-                let question = HashCheck::decode(body).map_err(invalid)?;
-                self.store.replica.state.noted_at(question.index).encode_to_vec().into()
-            }
-            Some(CallKind::SnapshotProgress) => {
-                let question: SnapshotHeader = decode(&body)?;
-                encode(&self.store.persistence.pieces_received(question.transfer()).await)?
-            }
-            Some(CallKind::FeatureLevel) => encode(&self.store.replica.features.level)?,
-            Some(CallKind::Defer) => {
-                let DeferRequest { term, puts } = DeferRequest::decode(body).map_err(invalid)?;
-                let kept = self.store.replica.keep_deferred(Some(Witness { id: sender, term }), &puts).await;
-                kept.unwrap_or_default().encode_to_vec().into()
-            }
-            Some(CallKind::FlushDeferred) => {
-                self.store.replica.write_deferred(Flush::of(&body)).await?;
-                Bytes::new()
-            }
-            Some(CallKind::Commit | CallKind::AppendWithoutQuorum) | None => {
-                return Err(Status::unimplemented(format!("this member does not know calls of kind {kind}")));
-            }
-        };
-        Ok(Response::new(Frame { kind, body: answer }))
+        self.answer_call(sender, request.into_inner()).instrument(peers::span(sender)).await.map(Response::new)
     }
 
     async fn install_snapshot(&self, request: Request<Streaming<SnapshotChunk>>) -> Result<Response<Frame>, Status> {
         let sender = sender(&request)?;
-        let mut chunks = request.into_inner();
-        let Some(first) = chunks.message().await? else { return Err(invalid("a snapshot without a header")) };
-        let header: SnapshotHeader = decode(&first.data)?;
-        check_speaker(&header.vote, sender)?;
-        self.store.replica.check_snapshot_end(header.vote, header.meta.last_log_id)?;
-        let blocks = chunks.map(|chunk| chunk.map(|chunk| chunk.data).map_err(io::Error::other));
-        let received =
-            self.store.persistence.receive(header.transfer(), header.first, blocks, self.store.replica.state.view());
-        let received = received.await.map_err(|error| {
-            tracing::warn!(%error, "a snapshot was not received completely");
-            Status::data_loss(error.to_string())
-        })?;
-        self.store.replica.check_snapshot(header.vote, &received).await?;
-        let answer = self.installer.install(&self.store.replica.raft, header.vote, header.meta, received);
-        let answer = answer.await.map_err(unavailable)?;
-        Ok(Response::new(Frame { kind: 0, body: encode(&answer)? }))
+        self.receive_snapshot(sender, request.into_inner()).instrument(peers::span(sender)).await.map(Response::new)
     }
 
     async fn forward(
@@ -254,9 +285,9 @@ impl raft_server::Raft for Server {
     }
 
     async fn manage(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
-        sender(&request)?;
+        let span = peers::span(sender(&request)?);
         let Frame { kind, body } = request.into_inner();
-        let answer = self.store.cluster.leader_manage(decode(&body)?).await;
+        let answer = self.store.cluster.leader_manage(decode(&body)?).instrument(span).await;
         Ok(Response::new(Frame { kind, body: encode(&answer)? }))
     }
 }

@@ -306,17 +306,12 @@ impl Store {
         peer_urls: Vec<String>,
         client_urls: Vec<String>,
     ) -> Result<(), Error> {
-        self.member_join(Member { id, name, peer_urls, client_urls, learner: true }, None).await
+        let options = JoinOptions { replaces: None, feature_level: Some(self.inner.replica.features.level) };
+        self.member_join(Member { id, name, peer_urls, client_urls, learner: true }, options).await
     }
 
-    /// [`Store::member_add`] for a member that takes the place of a silent one as soon as it has caught up, if one is named.
-    pub async fn member_join(&self, member: Member, replaces: Option<u64>) -> Result<(), Error> {
-        let feature_level = Some(self.inner.replica.features.level);
-        self.member_join_with(member, JoinOptions { replaces, feature_level }).await
-    }
-
-    /// [`Store::member_join`] with options. A member below the [cluster's feature level](Store::feature_level) is refused.
-    pub async fn member_join_with(&self, member: Member, options: JoinOptions) -> Result<(), Error> {
+    /// Adds a member that states its own feature level. One below the [cluster's level](Store::feature_level) is refused.
+    pub async fn member_join(&self, member: Member, options: JoinOptions) -> Result<(), Error> {
         let Member { id, name, peer_urls, client_urls, .. } = member;
         let info = MemberInfo { name, peer_urls, client_urls, replaces: options.replaces, feature_level: None };
         let info = info.at_feature_level(options.feature_level.unwrap_or(FIRST_FEATURE_LEVEL));

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream::FuturesUnordered};
 use openraft::{
     errors::{ClientWriteError, Fatal},
-    raft::WriteResult,
+    raft::{WriteOption, WriteResult},
     rt::watch::WatchReceiver as _,
 };
 use proto::raftpb::CommandResponse;
@@ -38,13 +38,8 @@ const GATHER_MAX: Duration = Duration::from_millis(5);
 /// What became of a proposal.
 #[derive(Debug)]
 pub(crate) enum Attempt {
-    /// It was applied.
-    Applied {
-        /// What that gave.
-        response: CommandResponse,
-        /// Where it stands in the log.
-        index: u64,
-    },
+    /// It was applied, with this result.
+    Applied(CommandResponse),
     /// It may be in somebody's log, or not.
     Unknown,
     /// Nobody took it.
@@ -118,7 +113,7 @@ type Results = Pin<Box<dyn Stream<Item = Result<WriteResult<Types>, Fatal<Types>
 async fn write(raft: &Raft, mut proposals: Vec<Proposal>) -> impl Future<Output = ()> + use<> {
     proposals.retain(|proposal| !proposal.done.is_closed());
     let (commands, waiting): (Vec<_>, Vec<_>) = proposals.into_iter().map(|p| (Payload(p.command), p.done)).unzip();
-    let submitted = raft.client_write_many(commands).await;
+    let submitted = raft.client_write_many(commands, WriteOption::default()).await;
     hand_out(submitted.map(|results| results as Results).ok(), waiting)
 }
 
@@ -131,7 +126,7 @@ async fn hand_out(results: Option<Results>, waiting: Vec<oneshot::Sender<Attempt
             None => None,
         };
         let attempt = match result {
-            Some(Ok(Ok(written))) => Attempt::Applied { response: written.response.0, index: written.log_id.index },
+            Some(Ok(Ok(written))) => Attempt::Applied(written.response.0),
             Some(Ok(Err(ClientWriteError::ForwardToLeader(_)))) => Attempt::Refused,
             Some(Ok(Err(_))) => Attempt::Unknown,
             Some(Err(_)) | None => Attempt::Stopped,

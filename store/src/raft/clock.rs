@@ -113,6 +113,14 @@ impl openraft::Instant for Instant {
     fn elapsed(&self) -> Duration {
         self.real.elapsed()
     }
+
+    fn checked_add(&self, duration: Duration) -> Option<Self> {
+        Some(Self { slowed: self.slowed.checked_add(duration)?, real: self.real.checked_add(duration)? })
+    }
+
+    fn checked_sub(&self, duration: Duration) -> Option<Self> {
+        Some(Self { slowed: self.slowed.checked_sub(duration)?, real: self.real.checked_sub(duration)? })
+    }
 }
 
 impl PartialEq for Instant {

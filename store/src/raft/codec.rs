@@ -1,4 +1,5 @@
-//! A compact encoding of AppendEntries requests and responses, which are nearly all peer traffic.
+//! The forms of openraft's messages between members. Votes are JSON. AppendEntries requests and responses, which are nearly all
+//! peer traffic, have a compact encoding:
 //!
 //! ```text
 //! request   vote | previous? | commit? | count u32 | count x (term u64, index u64, kind u8, length u32, bytes)
@@ -11,8 +12,9 @@ use std::io;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use openraft::{
     LogIdOptionExt as _,
-    raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult},
+    raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest},
 };
+use serde::{Deserialize, Serialize};
 
 use super::{
     log_storage::{convert_all, decode_payload, encode_payload},
@@ -21,6 +23,32 @@ use super::{
 use crate::storage::wal::EntryKind;
 
 const ENTRY_HEADER: usize = 8 + 8 + 1 + 4;
+
+/// A request for a vote or a pre-vote.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct VoteMessage {
+    pub(crate) vote: Vote,
+    last_log_id: Option<LogId>,
+    /// The candidate is the leader's successor, and need not wait for the leader's lease.
+    leadership_transfer: bool,
+}
+
+impl From<VoteRequest<Types>> for VoteMessage {
+    fn from(VoteRequest { vote, last_log_id, leadership_transfer_from }: VoteRequest<Types>) -> Self {
+        Self { vote, last_log_id, leadership_transfer: leadership_transfer_from.is_some() }
+    }
+}
+
+impl VoteMessage {
+    /// The request for a voter whose own vote is `own`.
+    ///
+    /// The message does not say which leader named the successor, so it is taken to be the voter's. That could only harm reads that
+    /// rely on the lease, and there are none.
+    pub(crate) fn into_request(self, own: Option<Vote>) -> VoteRequest<Types> {
+        let leadership_transfer_from = own.filter(|_| self.leadership_transfer);
+        VoteRequest { vote: self.vote, last_log_id: self.last_log_id, leadership_transfer_from }
+    }
+}
 
 pub(crate) fn encode_append(request: &AppendEntriesRequest<Types>) -> io::Result<Bytes> {
     let payloads = convert_all(&request.entries, |entry| encode_payload(&entry.payload))?;
@@ -55,7 +83,8 @@ pub(crate) fn decode_append(mut bytes: Bytes) -> io::Result<AppendEntriesRequest
     let mut last = prev_log_id;
     for _ in 0..count {
         let log_id = get_log_id(from)?;
-        // A leader whose log was purged under its reader sends what is left. openraft takes that on trust, and a gap would end us.
+        // A leader of 0.5.0 whose log was purged under its reader sends what is left. openraft trusts the request, and a gap
+        // would stop this member.
         if log_id.index.checked_sub(1) != last.replace(log_id).index() {
             return Err(malformed("an entry that does not follow the one before it"));
         }
@@ -69,18 +98,19 @@ pub(crate) fn decode_append(mut bytes: Bytes) -> io::Result<AppendEntriesRequest
     Ok(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
 }
 
-pub(crate) fn encode_answer(answer: &StreamAppendResult<Types>) -> Bytes {
+pub(crate) fn encode_answer(answer: &AppendResult<Types>) -> Bytes {
     let mut out = BytesMut::with_capacity(32);
     match answer {
         Ok(last) => {
             out.put_u8(0);
             put_optional(*last, &mut out);
         }
-        Err(StreamAppendError::Conflict(at)) => {
+        // Without the hint, the leader finds the end of the common log by bisection.
+        Err(AppendError::Conflict { log_id, hint: _ }) => {
             out.put_u8(1);
-            put_log_id(*at, &mut out);
+            put_log_id(*log_id, &mut out);
         }
-        Err(StreamAppendError::HigherVote(vote)) => {
+        Err(AppendError::HigherVote(vote)) => {
             out.put_u8(2);
             put_vote(vote, &mut out);
         }
@@ -88,12 +118,12 @@ pub(crate) fn encode_answer(answer: &StreamAppendResult<Types>) -> Bytes {
     out.freeze()
 }
 
-pub(crate) fn decode_answer(mut bytes: Bytes) -> io::Result<StreamAppendResult<Types>> {
+pub(crate) fn decode_answer(mut bytes: Bytes) -> io::Result<AppendResult<Types>> {
     let from = &mut bytes;
     Ok(match from.try_get_u8()? {
         0 => Ok(get_optional(from)?),
-        1 => Err(StreamAppendError::Conflict(get_log_id(from)?)),
-        2 => Err(StreamAppendError::HigherVote(get_vote(from)?)),
+        1 => Err(AppendError::Conflict { log_id: get_log_id(from)?, hint: None }),
+        2 => Err(AppendError::HigherVote(get_vote(from)?)),
         _ => return Err(malformed("an unknown kind of response")),
     })
 }
@@ -140,7 +170,7 @@ fn get_optional(from: &mut Bytes) -> io::Result<Option<LogId>> {
 mod tests {
     use std::collections::BTreeMap;
 
-    use openraft::{EntryPayload, Membership};
+    use openraft::{EntryPayload, Membership, raft::ConflictHint};
 
     use super::*;
     use crate::raft::type_config::{MemberInfo, Payload};
@@ -193,8 +223,11 @@ mod tests {
         assert_eq!(encode_append(&request).unwrap(), [head, entries].concat());
         let last = LogId::new_term_index(3, 6);
         assert_eq!(encode_answer(&Ok(Some(last))), [vec![0, 1], id(6)].concat());
-        assert_eq!(encode_answer(&Err(StreamAppendError::Conflict(last))), [vec![1], id(6)].concat());
-        assert_eq!(encode_answer(&Err(StreamAppendError::HigherVote(request.vote))), [vec![2], vote].concat());
+        assert_eq!(
+            encode_answer(&Err(AppendError::Conflict { log_id: last, hint: Some(ConflictHint::new(vec![last])) })),
+            [vec![1], id(6)].concat()
+        );
+        assert_eq!(encode_answer(&Err(AppendError::HigherVote(request.vote))), [vec![2], vote].concat());
     }
 
     #[test]
@@ -203,8 +236,8 @@ mod tests {
         let answers = [
             Ok(None),
             Ok(Some(id)),
-            Err(StreamAppendError::Conflict(id)),
-            Err(StreamAppendError::HigherVote(Vote::new(4, 2))),
+            Err(AppendError::Conflict { log_id: id, hint: None }),
+            Err(AppendError::HigherVote(Vote::new(4, 2))),
         ];
         for answer in answers {
             assert_eq!(decode_answer(encode_answer(&answer)).unwrap(), answer);

@@ -1,6 +1,6 @@
 //! Samples of the leader's log, which open each stream of appends as gRPC metadata.
 //!
-//! They let a follower see at the first heartbeat that the leader has another history. Releases up to 0.3.0 neither send nor read them.
+//! They let a follower see at the first heartbeat that the leader has another history.
 
 use openraft::{EntryPayload, raft::AppendEntriesRequest};
 use tonic::{Request, metadata::BinaryMetadataValue};
@@ -22,7 +22,7 @@ pub(super) fn call(wal: &Wal, first: &AppendEntriesRequest<Types>) -> serde_json
 
 /// The fingerprints that a stream was opened with; `None` if they cannot be read.
 pub(crate) fn of_call<T>(call: &Request<T>) -> Option<Vec<EntryFingerprint>> {
-    let Some(fingerprints) = call.metadata().get_bin(HEADER) else { return Some(Vec::new()) };
+    let fingerprints = call.metadata().get_bin(HEADER)?;
     serde_json::from_slice(&fingerprints.to_bytes().ok()?).ok()
 }
 

@@ -17,10 +17,11 @@ use tokio::{
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tracing::Instrument as _;
 
 use crate::{
     env::{Env, PeerChannel},
-    raft::batch::Attempt,
+    raft::{batch::Attempt, peers},
     state_machine::session::RequestId,
 };
 
@@ -60,7 +61,7 @@ impl Awaited {
     }
 
     /// Hands what a command gave to those who wait for it. Readers must see it by now.
-    pub(crate) fn answer(&self, command: &Command, index: u64, response: CommandResponse) {
+    pub(crate) fn answer(&self, command: &Command, response: CommandResponse) {
         let same_request = (command.session, command.sequence, 0)..=(command.session, command.sequence, u64::MAX);
         let mut waiters = self.0.lock();
         let mut waiting = waiters.waiting.extract_if(same_request, |_, _| true).map(|(_, done)| done);
@@ -69,9 +70,9 @@ impl Awaited {
         drop(waiters);
         // Whoever gave up does not want to know.
         for other in others {
-            drop(other.send(Attempt::Applied { response: response.clone(), index }));
+            drop(other.send(Attempt::Applied(response.clone())));
         }
-        drop(first.send(Attempt::Applied { response, index }));
+        drop(first.send(Attempt::Applied(response)));
     }
 
     /// A snapshot has taken the place of entries, which may have been theirs: everybody has to ask again.
@@ -138,7 +139,7 @@ impl Forwarder {
             let ended = self.shutdown.child_token();
             *link = Some(Arc::new(Link { leader, requests, ended: ended.clone() }));
             let stream = self.env.part(async move {
-                ended.run_until_cancelled(run(client, queue)).await;
+                ended.run_until_cancelled(run(client, queue).instrument(peers::span(leader))).await;
                 ended.cancel();
             });
             self.tasks.spawn_on(stream, &self.runtime);
@@ -182,9 +183,9 @@ mod tests {
     fn all_who_wait_for_a_request_id_are_answered_and_nobody_else() {
         let awaited = Awaited::default();
         let [mut first, mut again, mut other] = [1, 1, 2].map(|sequence| awaited.wait(request_id(sequence)));
-        awaited.answer(&Command { session: 7, sequence: 1, ..Command::default() }, 40, CommandResponse::default());
+        awaited.answer(&Command { session: 7, sequence: 1, ..Command::default() }, CommandResponse::default());
         for waiter in [&mut first, &mut again] {
-            assert!(matches!(waiter.attempt.try_recv(), Ok(Attempt::Applied { index: 40, .. })));
+            assert!(matches!(waiter.attempt.try_recv(), Ok(Attempt::Applied(_))));
         }
         assert!(matches!(other.attempt.try_recv(), Err(TryRecvError::Empty)));
         drop(other);

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream, stream::BoxStream};
 use openraft::{
     errors::RPCError,
-    raft::{StreamAppendError, StreamAppendResult},
+    raft::{AppendError, AppendResult},
 };
 use parking_lot::Mutex;
 use proto::raftpb::{Frame, raft_client::RaftClient};
@@ -56,7 +56,7 @@ impl Heartbeats {
         kind: impl Fn() -> CallKind,
         body: Bytes,
         interval: Duration,
-    ) -> Result<StreamAppendResult<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let mut earlier = self.outstanding;
         let mut repeat = tokio::time::Instant::now();
         loop {
@@ -74,7 +74,7 @@ impl Heartbeats {
             match response {
                 Ok(_) if earlier > 0 => earlier -= 1,
                 // openraft would take it for a conflict at the position of this heartbeat.
-                Err(StreamAppendError::Conflict(_)) if earlier > 0 => return Err(ended()),
+                Err(AppendError::Conflict { .. }) if earlier > 0 => return Err(ended()),
                 response => return Ok(response),
             }
         }

@@ -7,16 +7,16 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::{Stream, stream};
 use openraft::{
-    EntryPayload, LogState, OptionalSend, RaftLogReader,
-    alias::LeaderIdOf,
-    errors::LeaderChanged,
+    LogState, OptionalSend, RaftLogReader,
     storage::{IOFlushed, RaftLogStorage},
 };
 
-use super::type_config::{Entry, LogId, Payload, Types, Vote};
-use crate::storage::wal::{self, EntryKind, Wal};
+use super::type_config::{Entry, EntryPayload, LogId, Payload, Types, Vote};
+use crate::{
+    state_machine::Position,
+    storage::wal::{self, EntryKind, Wal},
+};
 
 /// Entries handed over at once hold about this many bytes at most.
 const READ_BYTES_MAX: usize = 1 << 20;
@@ -58,6 +58,27 @@ pub(crate) fn log_id(position: wal::Position) -> LogId {
     LogId::new_term_index(position.term, position.index)
 }
 
+/// The last vote that was made durable.
+pub(crate) fn vote(wal: &Wal) -> Option<Vote> {
+    wal.vote().map(|vote| match vote.committed {
+        true => Vote::new_committed(vote.term, vote.node_id),
+        false => Vote::new(vote.term, vote.node_id),
+    })
+}
+
+/// Purges a log that is shorter than the applied state, but ends in a later term.
+///
+/// A crash can fall between the install of a snapshot and the purge of the log that it replaces. At start openraft makes up for
+/// that, but it compares terms first, and would keep such a log.
+pub(crate) async fn purge_superseded(wal: &Wal, applied: Option<Position>) -> io::Result<()> {
+    match applied.zip(wal.last()) {
+        Some((Position { term, index }, last)) if last.index < index && last.term > term => {
+            wal.purge(wal::Position { term, index }).await
+        }
+        _ => Ok(()),
+    }
+}
+
 fn to_wal(entry: Entry) -> io::Result<wal::Entry> {
     let wal::Position { term, index } = position(entry.log_id);
     let (kind, data) = encode_payload(&entry.payload)?;
@@ -69,9 +90,7 @@ fn from_wal(entry: wal::Entry) -> io::Result<Entry> {
 }
 
 /// The bytes of a payload, the same on disk and between members.
-pub(super) fn encode_payload(
-    payload: &EntryPayload<Payload, u64, super::type_config::MemberInfo>,
-) -> io::Result<(EntryKind, Bytes)> {
+pub(super) fn encode_payload(payload: &EntryPayload) -> io::Result<(EntryKind, Bytes)> {
     Ok(match payload {
         EntryPayload::Blank => (EntryKind::Blank, Bytes::new()),
         EntryPayload::Normal(command) => (EntryKind::Command, command.0.clone()),
@@ -79,10 +98,7 @@ pub(super) fn encode_payload(
     })
 }
 
-pub(crate) fn decode_payload(
-    kind: EntryKind,
-    data: Bytes,
-) -> io::Result<EntryPayload<Payload, u64, super::type_config::MemberInfo>> {
+pub(crate) fn decode_payload(kind: EntryKind, data: Bytes) -> io::Result<EntryPayload> {
     Ok(match kind {
         EntryKind::Blank => EntryPayload::Blank,
         EntryKind::Command => EntryPayload::Normal(Payload(data)),
@@ -104,106 +120,29 @@ fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     (from, to)
 }
 
-/// Entries in parts of bounded size: an item of the stream is one entry, but one part at a time is in memory.
-struct Parts {
-    from: u64,
-    to: u64,
-    ready: std::vec::IntoIter<Entry>,
-}
-
-impl Parts {
-    fn new((from, to): (u64, u64)) -> Self {
-        Self { from, to, ready: Vec::new().into_iter() }
-    }
-
-    /// `true` when a part was read and holds something.
-    async fn refill(&mut self, log: &LogStorage) -> io::Result<bool> {
-        let part = log.read(self.from, self.to).await?;
-        let Some(last) = part.last() else { return Ok(false) };
-        self.from = last.log_id.index + 1;
-        self.ready = part.into_iter();
-        Ok(true)
-    }
-}
-
 impl RaftLogReader<Types> for LogStorage {
-    async fn leader_bounded_stream<RB>(
-        &mut self,
-        leader: LeaderIdOf<Types>,
-        range: RB,
-    ) -> impl Stream<Item = openraft::storage::LeaderBoundedStreamResult<Types>> + OptionalSend
-    where
-        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
-    {
-        stream::unfold((Parts::new(bounds(&range)), self.clone(), false), move |(mut parts, log, ended)| async move {
-            if ended {
-                return None;
-            }
-            if let Some(entry) = parts.ready.next() {
-                return Some((Ok(entry), (parts, log, false)));
-            }
-            let leads =
-                |vote: &Option<Vote>| vote.is_some_and(|vote| *vote.leader_id() == leader && vote.is_committed());
-            let before = log.vote();
-            let read = if leads(&before) { parts.refill(&log).await } else { Ok(false) };
-            // A new vote during the read means the entries may already belong to another leader's log.
-            let after = log.vote();
-            if !leads(&before) || !leads(&after) {
-                return Some((Err(LeaderChanged::new(leader, after).into()), (parts, log, true)));
-            }
-            match read {
-                Ok(true) => parts.ready.next().map(|entry| (Ok(entry), (parts, log, false))),
-                Ok(false) => None,
-                Err(error) => Some((Err(error.into()), (parts, log, true))),
-            }
-        })
-    }
-
-    async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
-    where
-        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
-    {
-        stream::unfold((Parts::new(bounds(&range)), self.clone(), false), |(mut parts, log, ended)| async move {
-            if ended {
-                return None;
-            }
-            if let Some(entry) = parts.ready.next() {
-                return Some((Ok(entry), (parts, log, false)));
-            }
-            match parts.refill(&log).await {
-                Ok(true) => parts.ready.next().map(|entry| (Ok(entry), (parts, log, false))),
-                Ok(false) => None,
-                Err(error) => Some((Err(error), (parts, log, true))),
-            }
-        })
-    }
-
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
     ) -> io::Result<Vec<Entry>> {
-        let (mut parts, mut entries) = (Parts::new(bounds(&range)), Vec::new());
-        while parts.from < parts.to && parts.refill(self).await? {
-            entries.extend(parts.ready.by_ref());
+        let (from, to) = bounds(&range);
+        let mut entries = self.read(from, to).await?;
+        while let Some(next) = entries.last().map(|last| last.log_id.index + 1).filter(|next| *next < to) {
+            let part = self.read(next, to).await?;
+            if part.is_empty() {
+                break;
+            }
+            entries.extend(part);
         }
         Ok(entries)
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        Ok(self.vote())
+        Ok(vote(&self.wal))
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         self.read(start, end).await
-    }
-}
-
-impl LogStorage {
-    fn vote(&self) -> Option<Vote> {
-        self.wal.vote().map(|vote| match vote.committed {
-            true => Vote::new_committed(vote.term, vote.node_id),
-            false => Vote::new(vote.term, vote.node_id),
-        })
     }
 }
 

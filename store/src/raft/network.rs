@@ -2,28 +2,27 @@
 //!
 //! A follower gets one bidirectional stream: many append requests are on their way at once, answers come back in their order.
 
-use std::{collections::VecDeque, future::Future, io, pin::Pin, sync::Arc, time::Duration};
+use std::{future::Future, io, pin::Pin, time::Duration};
 
-use bytes::Bytes;
 use futures_util::{FutureExt, Stream, StreamExt, stream};
 use openraft::{
-    AnyError, RaftNetworkFactory, RaftNetworkV2,
+    AnyError, RaftNetworkFactory,
     alias::{SnapshotOf, VoteOf},
     base::{BoxFuture, BoxStream},
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
-    network::{Backoff, RPCOption},
+    network::{Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
-        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+        VoteRequest, VoteResponse,
     },
 };
-use parking_lot::Mutex;
 use proto::raftpb::{Frame, SnapshotChunk, raft_client::RaftClient};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use tonic::{Code, Request, Streaming};
+use tonic::{Request, Streaming};
+use tracing::Instrument as _;
 
 use super::{
-    codec,
+    codec::{self, VoteMessage},
     commit_delay::Follower,
     fingerprints,
     heartbeat::Heartbeats,
@@ -34,8 +33,7 @@ use super::{
 use crate::{
     env::{PeerChannel, Threads, Traffic},
     raft::{
-        acknowledgements::{Acknowledgements, Sent},
-        peers::Peers,
+        peers::{self, Peers},
         quorum::Quorum,
     },
     storage::{
@@ -58,6 +56,7 @@ pub(crate) enum CallKind {
     Vote = 1,
     PreVote = 2,
     TransferLeader = 3,
+    /// An append on a stream.
     Append = 4,
     /// Answered at once, by nothing: it makes a connection, so that later calls find one. It may hold the sender's peer URL.
     Hello = 5,
@@ -67,7 +66,7 @@ pub(crate) enum CallKind {
     HashCheck = 7,
     /// How many pieces of a snapshot have arrived.
     SnapshotProgress = 8,
-    /// An append on a stream, from a leader that has lost its quorum. Members that do not know this kind treat it as `Append`.
+    /// An append on a stream, from a leader that has lost its quorum.
     AppendWithoutQuorum = 9,
     /// The feature level of the member's program.
     FeatureLevel = 10,
@@ -177,15 +176,6 @@ impl Peer {
         self.peers.client(self.id, self.traffic).map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))
     }
 
-    async fn call(&self, kind: CallKind, body: Bytes, option: &RPCOption) -> Result<Bytes, RPCError<Types>> {
-        let mut request = Request::new(Frame { kind: kind as u32, body });
-        let limit = self.peers.latency.at_least(CALL_TIMEOUT).max(option.hard_ttl());
-        request.set_timeout(limit);
-        let answer = Box::pin(tokio::time::timeout(limit, self.client()?.call(request))).await;
-        let answer = answer.map_err(|elapsed| unreachable(&elapsed))?.map_err(|status| unreachable(&status))?;
-        Ok(answer.into_inner().body)
-    }
-
     async fn ask<Q: Serialize, A: DeserializeOwned>(
         &self,
         kind: CallKind,
@@ -193,8 +183,13 @@ impl Peer {
         option: &RPCOption,
     ) -> Result<A, RPCError<Types>> {
         let body = serde_json::to_vec(question).map_err(|error| broken(&error))?;
-        let answer = self.call(kind, body.into(), option).await?;
-        serde_json::from_slice(&answer).map_err(|error| broken(&error))
+        let mut request = Request::new(Frame { kind: kind as u32, body: body.into() });
+        let limit = self.peers.latency.at_least(CALL_TIMEOUT).max(option.hard_ttl());
+        request.set_timeout(limit);
+
+        let answer = Box::pin(tokio::time::timeout(limit, self.client()?.call(request))).await;
+        let answer = answer.map_err(|elapsed| unreachable(&elapsed))?.map_err(|status| unreachable(&status))?;
+        serde_json::from_slice(&answer.into_inner().body).map_err(|error| broken(&error))
     }
 
     /// openraft hands in one heartbeat at a time, each as a stream of its own.
@@ -202,7 +197,7 @@ impl Peer {
         &'s mut self,
         mut input: S,
         interval: Duration,
-    ) -> Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>
+    ) -> Result<BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>, RPCError<Types>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {
@@ -215,17 +210,10 @@ impl Peer {
                 Box::new(Heartbeats::new(self.client()?, opening))
             }
         };
-        let sent = self.peers.acknowledgements.send(request.vote.leader_id.term);
         let body = codec::encode_append(&request).map_err(|error| broken(&error))?;
         let answer = exchange.send(|| CallKind::of_append(&request, &self.peers.quorum), body, interval);
         let answer = tokio::time::timeout(self.peers.latency.at_least(HEARTBEAT_TIMEOUT), answer).await;
         let answer = answer.map_err(|elapsed| unreachable(&elapsed))??;
-        if matches!(answer, Ok(_) | Err(StreamAppendError::Conflict(_))) {
-            self.peers.acknowledgements.answered(self.id, sent);
-        }
-        if matches!(answer, Err(StreamAppendError::Conflict(_))) {
-            self.peers.open_calls.end(self.id).await;
-        }
         if answer.is_ok() {
             self.heartbeats = Some(exchange);
         }
@@ -248,17 +236,16 @@ impl Peer {
                 Ok(Some(pieces)) if pieces > header.first => header.first = pieces,
                 _ => return Err(error),
             }
-            tracing::info!(member = self.id, pieces = header.first, %error, "resuming an interrupted snapshot transfer");
+            tracing::info!(pieces = header.first, %error, "resuming an interrupted snapshot transfer");
         }
     }
 
-    /// Asks until the member answers; `None` when it is of a version that keeps nothing, or no member any more.
+    /// Asks until the member answers; `None` when it is no member any more.
     async fn pieces_received(&self, header: &SnapshotHeader) -> Option<u64> {
         let question = Frame { kind: CallKind::SnapshotProgress as u32, body: serde_json::to_vec(header).ok()?.into() };
         for pause in pauses() {
             match tokio::time::timeout(CALL_TIMEOUT, self.client().ok()?.call(question.clone())).await {
                 Ok(Ok(answer)) => return serde_json::from_slice(&answer.into_inner().body).ok(),
-                Ok(Err(status)) if status.code() == Code::Unimplemented => break,
                 Ok(Err(_)) | Err(_) => tokio::time::sleep(pause).await,
             }
         }
@@ -288,64 +275,27 @@ impl Peer {
     }
 }
 
-/// The requests of one stream that get an answer and have not had it, oldest first. Clones are the same ones.
-#[derive(Clone)]
-struct Outstanding {
-    member: u64,
-    requests: Arc<Mutex<VecDeque<Sent>>>,
-    acknowledgements: Acknowledgements,
-}
-
-impl Outstanding {
-    fn push(&self, request: &AppendEntriesRequest<Types>) {
-        let sent = self.acknowledgements.send(request.vote.leader_id.term);
-        self.requests.lock().push_back(sent);
-    }
-
-    /// Not for a refusal, which may be that of a notice before the oldest.
-    fn accept_oldest(&self) {
-        let oldest = self.requests.lock().pop_front();
-        if let Some(sent) = oldest {
-            self.acknowledgements.answered(self.member, sent);
-        }
-    }
-}
-
 /// The answers of one stream, until the first that ends it.
 fn answers(
     stream: Streaming<Frame>,
-    outstanding: Outstanding,
     follower: Follower,
-) -> impl Stream<Item = Result<StreamAppendResult<Types>, RPCError<Types>>> {
-    stream::unfold(Some((stream, outstanding, follower)), async |state| {
-        let (mut stream, outstanding, follower) = state?;
+) -> impl Stream<Item = Result<AppendResult<Types>, RPCError<Types>>> {
+    stream::unfold(Some((stream, follower)), async |state| {
+        let (mut stream, follower) = state?;
         let frame = stream.message().await.transpose()?.map_err(|status| unreachable(&status));
         let answer = frame.and_then(|frame| codec::decode_answer(frame.body).map_err(|error| broken(&error)));
         let Ok(Ok(matched)) = answer else { return Some((answer, None)) };
-        outstanding.accept_oldest();
         follower.acknowledges(matched);
-        Some((answer, Some((stream, outstanding, follower))))
+        Some((answer, Some((stream, follower))))
     })
 }
 
-impl RaftNetworkV2<Types> for Peer {
-    type SnapshotData = SnapshotData;
-
-    async fn append_entries(
-        &mut self,
-        request: AppendEntriesRequest<Types>,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let body = codec::encode_append(&request).map_err(|error| broken(&error))?;
-        let answer = self.call(CallKind::Append, body, &option).await?;
-        serde_json::from_slice(&answer).map_err(|error| broken(&error))
-    }
-
+impl NetStreamAppend<Types> for Peer {
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>, RPCError<Types>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {
@@ -354,47 +304,38 @@ impl RaftNetworkV2<Types> for Peer {
             return Box::pin(self.heartbeat(input, option.hard_ttl()));
         }
         Box::pin(async move {
-            let id = self.id;
-            let acknowledgements = self.peers.acknowledgements.clone();
-            let outstanding = Outstanding { member: id, requests: Arc::default(), acknowledgements };
-            let asked = outstanding.clone();
-            // The pause after a failure is in the input: it must be asked before the call, or a dead peer is dialled all the time.
             let mut input = self.peers.latency.clock.clone().scope_stream(input).peekable();
             let Some(first) = Pin::new(&mut input).peek().await else {
                 return Ok(Box::pin(stream::empty()) as BoxStream<'s, _>);
             };
             let opening = fingerprints::call(&self.wal, first).map_err(|error| broken(&error))?;
-            let follower = Follower::new(id, self.peers.clone());
+            let follower = Follower::new(self.id, self.peers.clone());
             let input = follower.clone().thin_out(input);
             let quorum = self.peers.quorum.clone();
+            let span = peers::span(self.id);
             let frames = input.enumerate().scan((), move |(), (at, request)| {
                 // The first request of a stream may be its only one, and then openraft waits for the answer.
                 let is_notice = at > 0 && request.entries.is_empty();
                 let kind = if is_notice { CallKind::Commit } else { CallKind::of_append(&request, &quorum) };
-                if !is_notice {
-                    asked.push(&request);
-                }
                 let frame = codec::encode_append(&request).map(|body| Frame { kind: kind as u32, body });
-                let frame = frame.inspect_err(|error| tracing::error!(member = id, %error, "cannot encode entries"));
+                let frame = frame.inspect_err(|error| tracing::error!(parent: &span, %error, "cannot encode entries"));
                 std::future::ready(frame.ok())
             });
             let (mut client, frames) = (self.client()?, opening.map(|()| frames));
-            let call = self.peers.open_calls.open(id);
-            let opened =
-                call.run(tokio::time::timeout(self.peers.latency.at_least(CALL_TIMEOUT), client.append(frames))).await;
-            let opened = opened.map_err(|reverted| broken(&reverted))?;
+            let opened = tokio::time::timeout(self.peers.latency.at_least(CALL_TIMEOUT), client.append(frames)).await;
             let stream = opened.map_err(|elapsed| unreachable(&elapsed))?.map_err(|status| unreachable(&status))?;
-            let responses = call.responses(answers(stream.into_inner(), outstanding, follower));
-            Ok(Box::pin(responses.map(|response| response.map_err(|reverted| broken(&reverted))?)) as BoxStream<'s, _>)
+            Ok(Box::pin(answers(stream.into_inner(), follower)) as BoxStream<'s, _>)
         })
     }
+}
 
+impl NetVote<Types> for Peer {
     async fn vote(
         &mut self,
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.ask(CallKind::Vote, &request, &option).await
+        self.ask(CallKind::Vote, &VoteMessage::from(request), &option).await
     }
 
     async fn pre_vote(
@@ -402,9 +343,11 @@ impl RaftNetworkV2<Types> for Peer {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.ask(CallKind::PreVote, &request, &option).await
+        self.ask(CallKind::PreVote, &VoteMessage::from(request), &option).await
     }
+}
 
+impl NetTransferLeader<Types> for Peer {
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<Types>,
@@ -413,6 +356,10 @@ impl RaftNetworkV2<Types> for Peer {
         self.peers.transfers.begun(request.from_leader().leader_id.term, *request.to_node_id());
         self.ask(CallKind::TransferLeader, &request, &option).await
     }
+}
+
+impl NetSnapshot<Types> for Peer {
+    type SnapshotData = SnapshotData;
 
     async fn full_snapshot(
         &mut self,
@@ -426,8 +373,7 @@ impl RaftNetworkV2<Types> for Peer {
             return Err(StreamingError::Network(NetworkError::new(&error)));
         };
         let header = SnapshotHeader { vote, meta: snapshot.meta, first: 0 };
-        let call = self.peers.open_calls.open(self.id);
-        let send = async { call.run(self.send_snapshot(header, source)).await.map_err(|reverted| broken(&reverted))? };
+        let send = self.send_snapshot(header, source).instrument(peers::span(self.id));
         tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
@@ -437,7 +383,9 @@ impl RaftNetworkV2<Types> for Peer {
             }),
         }
     }
+}
 
+impl NetBackoff<Types> for Peer {
     fn backoff(&self) -> Option<Backoff> {
         Some(Backoff::new(pauses()))
     }

@@ -9,12 +9,10 @@ use parking_lot::Mutex;
 use proto::raftpb::raft_client::RaftClient;
 use tokio::{runtime::Handle, sync::Notify, time::Instant};
 
-use super::guards::{failed_transfer::Transfers, log_reversion::OpenCalls};
 use crate::{
     env::{BoxError, Network, PeerChannel, Traffic},
     raft::{
-        acknowledgements::Acknowledgements, latency::Latency, peer_rtt::RttSamples, quorum::Quorum,
-        type_config::MemberInfo,
+        failed_transfer::Transfers, latency::Latency, peer_rtt::RttSamples, quorum::Quorum, type_config::MemberInfo,
     },
 };
 
@@ -23,6 +21,12 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
 /// For so long after a member has asked on behalf of a client, that one may be waiting.
 const CLIENTS_WAIT: Duration = Duration::from_millis(20);
+
+/// Names the peer in what is logged during a call or a stream, in either direction. A stream has one span for all its messages.
+pub(crate) fn span(peer: u64) -> tracing::Span {
+    // Without a parent: a stream outlives the request that opened it.
+    tracing::info_span!(parent: None, "raft_peer", peer = %format_args!("{peer:016x}"))
+}
 
 struct Connection {
     url: String,
@@ -52,9 +56,7 @@ pub(crate) struct Peers {
     /// Connections run on it, whoever uses them first.
     runtime: Handle,
     pub(crate) rtt_samples: RttSamples,
-    pub(crate) acknowledgements: Acknowledgements,
     pub(crate) quorum: Quorum,
-    pub(crate) open_calls: OpenCalls,
     pub(crate) transfers: Transfers,
     pub(crate) latency: Latency,
 }
@@ -68,9 +70,7 @@ impl Peers {
             newly_asked: Arc::default(),
             runtime: Handle::current(),
             rtt_samples: RttSamples::default(),
-            acknowledgements: Acknowledgements::default(),
             quorum: Quorum::default(),
-            open_calls: OpenCalls::default(),
             transfers: Transfers::default(),
             latency: Latency::default(),
         }
@@ -88,7 +88,6 @@ impl Peers {
 
     /// Where the members are, as the membership has it. Connections to others are forgotten.
     pub(crate) fn set_addresses(&self, addresses: BTreeMap<u64, MemberInfo>) {
-        self.acknowledgements.retain(|id| addresses.contains_key(id));
         let mut state = self.state.lock();
         state.connections.retain(|(id, _), _| addresses.contains_key(id));
         state.asked.retain(|id, _| addresses.contains_key(id));

@@ -15,7 +15,6 @@ use prost::Message;
 use proto::raftpb::Command;
 
 use super::{
-    guards::snapshot_install::EntriesHeld,
     snapshot::{Received, SnapshotSource},
     type_config::{Answer, LogId, SnapshotMeta, StoredMembership, Types},
 };
@@ -41,7 +40,7 @@ pub(crate) struct Applied {
 /// What travels when a member is too far behind for the log.
 pub(crate) enum SnapshotData {
     Source(SnapshotSource),
-    Received(Received, EntriesHeld),
+    Received(Received),
 }
 
 /// The state machine as openraft drives it.
@@ -87,10 +86,10 @@ impl Machine {
             let responses = responses.map_err(io::Error::other)?;
             // Before the answers: whoever gets one need not wait for what it has changed to be seen.
             applied.advance(applied_of(&state.view()));
-            for ((position, command, responder), response) in batch.into_iter().zip(responses) {
+            for ((_, command, responder), response) in batch.into_iter().zip(responses) {
                 match responder {
                     Some(responder) => responder.send(Answer(response)),
-                    None => awaited.answer(&command, position.index, response),
+                    None => awaited.answer(&command, response),
                 }
             }
             Ok(())
@@ -225,7 +224,7 @@ impl RaftStateMachine<Types> for Machine {
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<()> {
         match snapshot {
-            SnapshotData::Received(received, _held) => self.persistence.install(&self.state, received).await?,
+            SnapshotData::Received(received) => self.persistence.install(&self.state, received).await?,
             // Our own view, given back by openraft at start: it is what the state is already.
             SnapshotData::Source(source) if source.position() == self.state.view().position() => {}
             SnapshotData::Source(source) => {

@@ -1,5 +1,8 @@
 //! openraft's own suite over our log and our state machine, and the forms of its types that we promise.
 
+mod follower;
+mod leader;
+
 use std::collections::BTreeMap;
 
 use openraft::{
@@ -11,6 +14,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use tempfile::TempDir;
 
 use super::{
+    codec::VoteMessage,
     log_storage::LogStorage,
     network::SnapshotHeader,
     state_machine::Machine,
@@ -18,21 +22,21 @@ use super::{
 };
 use crate::{
     config::{Limits, Owner},
-    env::Env,
+    env::{Env, Threads},
     storage::{
         persistence::Persistence,
         wal::{Identity, Wal},
     },
 };
 
-struct Builder;
+struct Builder(Threads);
 
 impl StoreBuilder<Types, LogStorage, Machine, TempDir> for Builder {
     async fn build(&self) -> Result<(TempDir, LogStorage, Machine), StorageError<Types>> {
         let dir = tempfile::tempdir().unwrap();
         let identity = Identity { cluster_id: 1, member_id: 1 };
         let options = Limits { segment_bytes_first: 64 << 10, ..Limits::default() }.into();
-        let env = Env::unreachable();
+        let env = Env { threads: self.0, ..Env::unreachable() };
         let wal = Wal::open(&env, &dir.path().join("wal"), identity, options).unwrap();
         let owner = Owner { cluster_id: 1, member_id: 1 };
         let (state, persistence) = Persistence::open(env.clone(), dir.path(), owner).unwrap();
@@ -43,7 +47,7 @@ impl StoreBuilder<Types, LogStorage, Machine, TempDir> for Builder {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_storage_suite_of_openraft_passes() {
-    openraft::testing::log::Suite::test_all(Builder).await.unwrap();
+    openraft::testing::log::Suite::test_all(Builder(Threads::System)).await.unwrap();
 }
 
 /// Asserts that a value is written as this JSON, and that the JSON is read as the value.
@@ -61,8 +65,12 @@ fn json_on_disk_and_between_members_keeps_its_released_form() {
     const LAST: &str = r#"{"leader_id":3,"index":9}"#;
     let (vote, last) = (Vote::new_committed(3, 1), Some(LogId::new_term_index(3, 9)));
 
-    let request = VoteRequest::<Types> { vote, last_log_id: last, leadership_transfer: true };
-    assert_json(&request, &format!(r#"{{"vote":{VOTE},"last_log_id":{LAST},"leadership_transfer":true}}"#));
+    let request = VoteRequest::<Types> { vote, last_log_id: last, leadership_transfer_from: Some(vote) };
+    assert_eq!(VoteMessage::from(request.clone()).into_request(Some(vote)), request);
+    assert_json(
+        &VoteMessage::from(request),
+        &format!(r#"{{"vote":{VOTE},"last_log_id":{LAST},"leadership_transfer":true}}"#),
+    );
     let response = VoteResponse::<Types>::new(vote, last, true);
     assert_json(&response, &format!(r#"{{"vote":{VOTE},"vote_granted":true,"last_log_id":{LAST}}}"#));
     let transfer = TransferLeaderRequest::<Types>::new(vote, 2, last);

@@ -78,6 +78,7 @@ openraft::declare_raft_types!(
 );
 
 pub(crate) type Entry = openraft::alias::EntryOf<Types>;
+pub(crate) type EntryPayload = openraft::alias::PayloadOf<Types>;
 pub(crate) type LogId = openraft::alias::LogIdOf<Types>;
 pub(crate) type Vote = openraft::alias::VoteOf<Types>;
 pub(crate) type StoredMembership = openraft::alias::StoredMembershipOf<Types>;

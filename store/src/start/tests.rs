@@ -1,4 +1,4 @@
-//! Whole members of differing feature levels, in one process and in simulated time.
+//! Whole members, in one process and in simulated time.
 
 use std::{
     collections::BTreeMap,
@@ -7,7 +7,8 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, future::BoxFuture};
+use openraft::{ChangeMembers, raft::TransferLeaderRequest};
 use parking_lot::Mutex;
 use proto::{etcdserverpb::PutRequest, raftpb::command::Body};
 use tempfile::TempDir;
@@ -17,7 +18,9 @@ use super::start_in;
 use crate::{
     Config, Error, JoinOptions, Limits, Member, Proposal, Start, StartError, Store, Timing, Tls, TlsError,
     command::Features,
-    env::{Audience, BoxError, Env, Network, PeerChannel, Routes, Serving, Subject, Threads, Traffic},
+    env::{Audience, BoxError, Env, InjectedBug, Network, PeerChannel, Routes, Serving, Subject, Threads, Traffic},
+    raft::{log_storage, type_config::Payload},
+    storage::wal::failing_disk::FailingDisk,
 };
 
 const COMMIT: &str = "run `kontiki upgrade --commit`";
@@ -80,13 +83,27 @@ async fn until(what: &str, condition: impl Fn() -> bool) {
 struct Cluster {
     ports: Ports,
     members: BTreeMap<u64, Store>,
+    disks: BTreeMap<u64, FailingDisk>,
+    limits: Limits,
+    injected_bug: Option<InjectedBug>,
     dir: TempDir,
 }
 
 impl Cluster {
+    fn new() -> Self {
+        Self {
+            ports: Ports::default(),
+            members: BTreeMap::new(),
+            disks: BTreeMap::new(),
+            limits: Limits { segment_bytes_first: 64 << 10, ..Limits::default() },
+            injected_bug: None,
+            dir: tempfile::tempdir().unwrap(),
+        }
+    }
+
     /// Three voters of this level, led by member 1.
     async fn three(level: u32) -> Self {
-        let mut cluster = Self { ports: Ports::default(), members: BTreeMap::new(), dir: tempfile::tempdir().unwrap() };
+        let mut cluster = Self::new();
         cluster.start(1, Start::Init, level).await.unwrap();
         for id in [2, 3] {
             cluster.join(id, level).await.unwrap();
@@ -112,17 +129,19 @@ impl Cluster {
             start,
             introduced: BTreeMap::new(),
             timing: Timing::default(),
-            limits: Limits { segment_bytes_first: 64 << 10, ..Limits::default() },
+            limits: self.limits,
         };
         let env = Env::real(Arc::new(InProcess { id, ports: self.ports.clone() }));
-        let store = Box::pin(start_in(config, Env { threads: Threads::None, ..env }, build(level))).await?;
+        let disk = Arc::new(self.disks.entry(id).or_default().clone());
+        let env = Env { disk, threads: Threads::None, injected_bug: self.injected_bug, ..env };
+        let store = Box::pin(start_in(config, env, build(level))).await?;
         self.members.insert(id, store);
         Ok(())
     }
 
     async fn join(&mut self, id: u64, level: u32) -> Result<(), Error> {
         let options = JoinOptions { feature_level: Some(level), ..JoinOptions::default() };
-        self.members[&1].member_join_with(member(id), options).await?;
+        self.members[&1].member_join(member(id), options).await?;
         self.start(id, Start::Join, level).await.unwrap();
         Ok(())
     }
@@ -198,11 +217,15 @@ async fn a_member_below_the_clusters_level_neither_joins_nor_restarts() {
     cluster.until_level(2).await;
     let too_old = "has feature level 1, and the cluster uses level 2";
     assert!(cluster.join(4, 1).await.unwrap_err().to_string().contains(&format!("m4 {too_old}")));
-    let silent = cluster.members[&2].member_join_with(member(4), JoinOptions::default()).await;
+    let silent = cluster.members[&2].member_join(member(4), JoinOptions::default()).await;
     assert!(silent.unwrap_err().to_string().contains(too_old), "a member that names no level is at the first");
 
     cluster.join(4, 3).await.unwrap();
-    cluster.members[&2].member_join(member(5), None).await.expect("its program is taken to be the caller's");
+    let Member { id, name, peer_urls, client_urls, .. } = member(5);
+    cluster.members[&2]
+        .member_add(id, name, peer_urls, client_urls)
+        .await
+        .expect("its program is taken to be the caller's");
     cluster.members[&1].member_update(3, Vec::new(), vec!["https://moved".into()]).await.unwrap();
     assert_eq!(cluster.members[&1].feature_level(), 2, "neither a newer member nor a new address changes the level");
 
@@ -214,7 +237,7 @@ async fn a_member_below_the_clusters_level_neither_joins_nor_restarts() {
 
 #[tokio::test(start_paused = true)]
 async fn replacing_the_old_members_does_not_raise_the_level() {
-    let mut cluster = Cluster { ports: Ports::default(), members: BTreeMap::new(), dir: tempfile::tempdir().unwrap() };
+    let mut cluster = Cluster::new();
     cluster.start(1, Start::Init, 1).await.unwrap();
     for id in [2, 3] {
         cluster.join(id, 2).await.unwrap();
@@ -229,7 +252,7 @@ async fn replacing_the_old_members_does_not_raise_the_level() {
     cluster.until_level(2).await;
 }
 
-/// See `raft::guards::failed_transfer`.
+/// See `raft::failed_transfer`.
 #[tokio::test(start_paused = true)]
 async fn a_leader_whose_transfer_fails_leads_again() {
     let cluster = Cluster::three(1).await;
@@ -243,4 +266,68 @@ async fn a_leader_whose_transfer_fails_leads_again() {
     sleep(Duration::from_secs(10)).await;
     put(leader, "old").await.unwrap();
     assert_eq!(leader.status().leader, Some(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_successor_does_not_wait_for_the_lease() {
+    let cluster = Cluster::three(1).await;
+    // Member 3 is told nothing, so it learns of the transfer from the request for its vote.
+    let leader = &cluster.members[&1].inner.replica;
+    let request = TransferLeaderRequest::new(log_storage::vote(&leader.wal).unwrap(), 2, None);
+    cluster.ports.lock().remove(&1);
+    cluster.members[&2].inner.replica.raft.handle_transfer_leader(request).await.unwrap().unwrap();
+    sleep(Duration::from_millis(30)).await;
+    assert_eq!(cluster.members[&3].status().leader, Some(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_whose_disk_hangs_does_not_count_as_alive() {
+    let cluster = Cluster::three(1).await;
+    let leader = &cluster.members[&1];
+    cluster.disks[&3].delay_flushes(Duration::from_secs(60));
+    put(leader, "old").await.unwrap();
+    sleep(Duration::from_secs(4)).await;
+    assert_eq!([2, 3].map(|id| leader.inner.replica.is_alive(id)), [true, false]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn removing_a_learner_while_the_voters_change_removes_nobody_else() {
+    let mut cluster = Cluster::three(1).await;
+    cluster.members[&1].member_join(member(4), JoinOptions::default()).await.unwrap();
+    let leader = cluster.members.remove(&1).unwrap();
+    // Dropped after its first step, the change stays half done.
+    let change = leader.inner.replica.raft.change_membership(ChangeMembers::ReplaceAllVoters([1].into()), true);
+    assert!(change.now_or_never().is_none());
+    until("the voters change", || leader.status().voters_changing).await;
+
+    leader.member_remove(4).await.unwrap();
+    until("the change is finished", || !leader.status().voters_changing).await;
+    assert_eq!(leader.inner.replica.nodes().into_keys().collect::<Vec<_>>(), [1, 2, 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_whose_state_machine_fails_stops() {
+    let mut cluster = Cluster::new();
+    cluster.start(1, Start::Init, 1).await.unwrap();
+    put(&cluster.members[&1], "old").await.unwrap();
+    let replica = &cluster.members[&1].inner.replica;
+    assert!(replica.raft.client_write(Payload("no command".into())).await.is_err());
+    until("it stops", || replica.shutdown.is_cancelled()).await;
+}
+
+#[cfg(all(debug_assertions, feature = "injected-bugs"))]
+#[tokio::test(start_paused = true)]
+async fn a_purge_without_a_snapshot_breaks_the_order_of_the_log_positions() {
+    for injected_bug in [None, Some(InjectedBug::PurgeWithoutSnapshot)] {
+        let mut cluster = Cluster { injected_bug, ..Cluster::new() };
+        cluster.limits = Limits { log_bytes_max: 1024, log_bytes_keep: 256, ..cluster.limits };
+        cluster.start(1, Start::Init, 1).await.unwrap();
+        let store = &cluster.members[&1];
+        for _ in 0..100 {
+            put(store, "old").await.unwrap();
+        }
+        until("the log is purged", || store.inner.replica.wal.purged().is_some()).await;
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(store.inner.replica.shutdown.is_cancelled(), injected_bug.is_some());
+    }
 }

@@ -406,12 +406,13 @@ async fn a_member_that_lost_its_data_takes_its_own_place() {
         client_urls: vec![url.clone()],
         learner,
     };
-    let refused = cluster.store(leader).member_join(member(9, true), Some(former)).await;
+    let options = store::JoinOptions { replaces: Some(former), feature_level: Some(store::command::FEATURE_LEVEL) };
+    let refused = cluster.store(leader).member_join(member(9, true), options).await;
     assert_eq!(refused, Err(Error::PeerUrlExists), "somebody answers there");
     cluster.kill(former).await;
     let addresses = cluster.nodes[&former].config.clone();
     cluster.start_node_at(9, &addresses).await;
-    cluster.store(leader).member_join(member(9, true), Some(former)).await.unwrap();
+    cluster.store(leader).member_join(member(9, true), options).await.unwrap();
     cluster.until_voters(3).await;
     until(async || cluster.store(leader).members().iter().all(|member| member.id != former)).await;
     // The others commit without it.

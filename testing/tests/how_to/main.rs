@@ -71,8 +71,7 @@ fn sources() -> BTreeMap<String, String> {
     let manifest = without(&read("api/Cargo.toml"), |line| heavy.iter().any(|name| line.starts_with(name)));
     files.insert("api/Cargo.toml".into(), manifest);
     let workspace = read("Cargo.toml");
-    let elsewhere = ["default-members", "base2histogram"];
-    let workspace = without(&workspace, |line| elsewhere.iter().any(|name| line.starts_with(name)));
+    let workspace = without(&workspace, |line| line.starts_with("default-members"));
     let (head, rest) = workspace.split_once("members = [").expect("members");
     let (_, rest) = rest.split_once(']').expect("the end of the members");
     // The profiles name crates that are not here.

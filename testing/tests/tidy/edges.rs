@@ -15,7 +15,6 @@ const EDGES: &str = "
     api: apimachinery cel;
     apimachinery:;
     apiserver: api apimachinery cel client-base corefile kontiki-api store tls-verifier;
-    base2histogram:;
     bench: client kontiki-access kontiki-allocator kontiki-chaos kontiki-pki proto test-cluster testing;
     cel: apimachinery;
     chaos-tests: bench kontiki test-cluster;

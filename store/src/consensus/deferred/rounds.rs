@@ -11,7 +11,6 @@ use tokio::{
     sync::{Notify, mpsc, oneshot},
     time::{Instant, sleep_until, timeout},
 };
-use tonic::Code;
 
 use super::table::fits;
 use crate::{
@@ -151,15 +150,10 @@ async fn ask(replica: &Replica, leader: u64, puts: Vec<DeferredPut>) -> Option<D
     if leader == replica.id() {
         return replica.keep_deferred(None, &puts).await;
     }
-    let count = puts.len();
     let body = DeferRequest { term: replica.logged_term(), puts }.encode_to_vec().into();
-    match replica.client(leader, Traffic::Bulk)?.call(Frame { kind: CallKind::Defer as u32, body }).await {
-        Ok(response) => DeferResponse::decode(response.into_inner().body).ok(),
-        // A leader that does not know the call keeps nothing.
-        Err(status) => {
-            (status.code() == Code::Unimplemented).then(|| DeferResponse { kept: vec![false; count], index: 0 })
-        }
-    }
+    let request = Frame { kind: CallKind::Defer as u32, body };
+    let response = replica.client(leader, Traffic::Bulk)?.call(request).await.ok()?;
+    DeferResponse::decode(response.into_inner().body).ok()
 }
 
 #[cfg(test)]

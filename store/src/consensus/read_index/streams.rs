@@ -1,11 +1,10 @@
 //! How a member gets one read index: a follower asks the leader for it, and the leader asks one follower for its term.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use openraft::rt::watch::WatchReceiver as _;
 use proto::raftpb::{Empty, ReadIndexRequest, ReadIndexResponse, Term, reads_client::ReadsClient};
-use tokio::time::{Instant, sleep, timeout};
-use tonic::{Code, Status};
+use tokio::time::{sleep, timeout};
 
 use super::{exchange::Exchange, witness::Witness};
 use crate::{
@@ -15,8 +14,6 @@ use crate::{
 
 /// So long after two round trips to its witness, the leader sends heartbeats to all followers.
 const WITNESS_DELAY_MAX: Duration = Duration::from_millis(5);
-/// A member that lacks the streams may have been upgraded after this time.
-const TRY_STREAMS_AGAIN: Duration = Duration::from_secs(10);
 
 /// The streams of one member.
 #[derive(Default)]
@@ -25,8 +22,6 @@ pub(super) struct ReadIndexStreams {
     to_witness: Option<Exchange<Empty, Term>>,
     /// Counts the witnesses that failed or were slow; it chooses the next one.
     turn: usize,
-    /// When members said that they do not know the streams.
-    without_streams: BTreeMap<u64, Instant>,
 }
 
 impl ReadIndexStreams {
@@ -35,30 +30,27 @@ impl ReadIndexStreams {
         if leader == replica.id() {
             return self.as_leader(replica).await;
         }
-        match timeout(replica.peers.latency.at_least(LEADER_ANSWER_TIMEOUT), self.ask_leader(replica, leader)).await {
-            Ok(Some(response)) => (!response.not_leader).then_some(response.index),
-            Ok(None) => Box::pin(replica.try_read_index(leader)).await,
-            Err(_) => None,
-        }
+        let limit = replica.peers.latency.at_least(LEADER_ANSWER_TIMEOUT);
+        let response = timeout(limit, self.ask_leader(replica, leader)).await.ok()??;
+        (!response.not_leader).then_some(response.index)
     }
 
-    /// `None` if there is no stream.
     async fn ask_leader(&mut self, replica: &Replica, leader: u64) -> Option<ReadIndexResponse> {
         let exchange = match self.to_leader.take().filter(|exchange| exchange.member == leader) {
             Some(exchange) => exchange,
             None => {
-                let mut client = self.client(replica, leader)?;
+                let mut client = client(replica, leader)?;
                 Exchange::new(leader, |requests| async move { client.indexes(requests).await })
             }
         };
         let asked = exchange.ask(ReadIndexRequest { term: replica.logged_term() }).await;
-        let (response, exchange) = asked.inspect_err(|status| self.note(leader, status)).ok()?;
+        let (response, exchange) = asked.ok()?;
         self.to_leader = Some(exchange);
         Some(response)
     }
 
     async fn as_leader(&mut self, replica: &Replica) -> Option<u64> {
-        let by_heartbeats = || Box::pin(replica.try_read_index(replica.id()));
+        let by_heartbeats = || Box::pin(index_by_heartbeats(replica));
         let Some(witness) = self.witness(replica) else { return by_heartbeats().await };
         let delay = replica.peers.latency.round_trip(witness).unwrap_or_default() * 2 + WITNESS_DELAY_MAX;
         let late = async {
@@ -93,27 +85,21 @@ impl ReadIndexStreams {
         let exchange = match self.to_witness.take().filter(|exchange| exchange.member == id) {
             Some(exchange) => exchange,
             None => {
-                let mut client = self.client(replica, id)?;
+                let mut client = client(replica, id)?;
                 Exchange::new(id, |requests| async move { client.terms(requests).await })
             }
         };
-        let (Term { term }, exchange) =
-            exchange.ask(Empty {}).await.inspect_err(|status| self.note(id, status)).ok()?;
+        let (Term { term }, exchange) = exchange.ask(Empty {}).await.ok()?;
         self.to_witness = Some(exchange);
         Witness { id, term }.read_index(replica).await
     }
+}
 
-    fn client(&mut self, replica: &Replica, id: u64) -> Option<ReadsClient<PeerChannel>> {
-        self.without_streams.retain(|_, said| said.elapsed() < TRY_STREAMS_AGAIN);
-        if self.without_streams.contains_key(&id) {
-            return None;
-        }
-        replica.peers.channel(id, Traffic::Control).ok().map(ReadsClient::new)
-    }
+fn client(replica: &Replica, id: u64) -> Option<ReadsClient<PeerChannel>> {
+    replica.peers.channel(id, Traffic::Control).ok().map(ReadsClient::new)
+}
 
-    fn note(&mut self, id: u64, failure: &Status) {
-        if failure.code() == Code::Unimplemented {
-            self.without_streams.insert(id, Instant::now());
-        }
-    }
+async fn index_by_heartbeats(replica: &Replica) -> Option<u64> {
+    let response = replica.leader_read_index().await.ok()?;
+    (!response.not_leader).then_some(response.index)
 }

@@ -5,9 +5,11 @@
 //! its request, or when the leader asks for it, has told as much, and with the leader it is a majority of three. No clock is involved
 //! (docs/decisions/0034).
 
+use std::collections::BTreeSet;
+
 use openraft::ServerState;
 
-use crate::{consensus::replica::Replica, env::InjectedBug, raft::acknowledgements::are_quorum};
+use crate::{consensus::replica::Replica, env::InjectedBug};
 
 /// A member, and the term that it was in after the reads had begun.
 #[derive(Clone, Copy, Debug)]
@@ -31,5 +33,34 @@ impl Witness {
                 .then_some(committed.index)
         });
         index.await.ok()?
+    }
+}
+
+/// Whether those who agree are a majority of the voters; while those change, of the old ones and of the new ones.
+fn are_quorum(agrees: impl Fn(u64) -> bool, configurations: &[BTreeSet<u64>]) -> bool {
+    configurations.iter().all(|voters| voters.iter().filter(|voter| agrees(**voter)).count() > voters.len() / 2)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_are_a_quorum_of_three_voters_at_most() {
+        let cases: [(&[&[u64]], bool); 7] = [
+            (&[&[1]], true),
+            (&[&[1, 2, 3]], true),
+            (&[&[1, 2, 3], &[1, 2, 4]], true),
+            // One of the two is a learner, or is about to be.
+            (&[&[1, 3, 4]], false),
+            (&[&[1, 2, 3], &[1, 3, 4]], false),
+            (&[&[1, 2, 3, 4]], false),
+            (&[&[1, 2, 3], &[1, 2, 3, 4, 5]], false),
+        ];
+        for (voters, expected) in cases {
+            let voters: Vec<BTreeSet<u64>> = voters.iter().map(|ids| ids.iter().copied().collect()).collect();
+            assert_eq!(are_quorum(|voter| voter <= 2, &voters), expected, "{voters:?}");
+        }
+        assert!(!are_quorum(|voter| voter == 1, &[[1, 2, 3].into()]));
     }
 }

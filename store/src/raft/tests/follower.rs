@@ -1,25 +1,23 @@
 //! A real follower, given a leader's messages one by one.
 
-use std::{collections::BTreeMap, pin::pin, time::Duration};
+use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
-use futures_util::FutureExt as _;
-use openraft::EntryPayload;
+use openraft::{EntryPayload, Snapshot, raft::AppendEntriesRequest};
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
-use super::*;
 use crate::{
     Limits, Timing,
     config::Owner,
     env::{Env, Threads},
     raft::{
-        self,
-        log_storage::LogStorage,
+        self, Raft,
+        log_storage::{self, LogStorage},
         network::Network,
         peers::Peers,
         snapshot::blocks,
-        state_machine::{Machine, meta},
-        type_config::{Entry, LogId},
+        state_machine::{Machine, SnapshotData, meta},
+        type_config::{Entry, LogId, Types, Vote},
     },
     state_machine::{Position, StateMachine},
     storage::{
@@ -32,16 +30,9 @@ const TERM: u64 = 3;
 /// Simulated time in which the follower does everything that it can.
 const SETTLE: Duration = Duration::from_secs(1);
 
-/// Who is given a snapshot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Via {
-    Guard,
-    OpenraftAlone,
-}
-
 struct Follower {
     raft: Raft,
-    installer: Installer,
+    wal: Wal,
     state: StateMachine,
     persistence: Arc<Persistence>,
     disk: FailingDisk,
@@ -75,28 +66,23 @@ impl Follower {
         let network = Network::new(Peers::new(env.network.clone(), BTreeMap::new()), wal.clone(), env.threads);
         let config = Arc::new(raft::config(1, Timing::default()).unwrap());
         let machine = Machine::new(state.clone(), persistence.clone());
-        let raft = Raft::new(2, config, network, LogStorage::new(wal), machine).await.unwrap();
-        Self { raft, installer: Installer::default(), state, persistence, disk, _dir: dir }
+        let raft = Raft::new(2, config, network, LogStorage::new(wal.clone()), machine).await.unwrap();
+        Self { raft, wal, state, persistence, disk, _dir: dir }
     }
 
     async fn accept(&self, request: AppendEntriesRequest<Types>) {
-        assert!(self.raft.append_entries(request).await.unwrap().is_success());
+        assert!(self.raft.append_entries(request).await.unwrap().is_ok());
     }
 
     /// Receives a snapshot of so many entries, and returns the vote in the response.
-    async fn snapshot(&self, via: Via, vote: Vote, entries: u64) -> Vote {
+    async fn snapshot(&self, vote: Vote, entries: u64) -> Vote {
         let sent = StateMachine::new();
         sent.advance(Position { term: TERM, index: entries - 1 }, None);
         let pieces = blocks(self.persistence.source(sent.view()), Threads::None);
         let received = self.persistence.receive(Transfer::default(), 0, pieces, self.state.view()).await.unwrap();
         let meta = meta(&sent.view()).unwrap();
-        match via {
-            Via::Guard => self.installer.install(&self.raft, vote, meta, received).await.unwrap().vote,
-            Via::OpenraftAlone => {
-                let snapshot = SnapshotData::Received(received, self.installer.hold_entries());
-                self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await.unwrap().vote
-            }
-        }
+        let snapshot = Snapshot { meta, snapshot: SnapshotData::Received(received) };
+        self.raft.install_full_snapshot(vote, snapshot).await.unwrap().vote
     }
 
     /// How many entries are applied once nothing happens any more.
@@ -108,50 +94,52 @@ impl Follower {
 
 #[tokio::test(start_paused = true)]
 async fn entries_after_a_snapshot_that_ends_inside_the_log_are_applied() {
-    for (via, applied) in [(Via::Guard, 10), (Via::OpenraftAlone, 5)] {
-        let follower = Follower::start().await;
-        follower.accept(append(0, 10, 2)).await;
-        assert_eq!(follower.snapshot(via, leader(), 5).await, leader());
-        assert_eq!(follower.applied().await, 5);
-        follower.accept(append(10, 10, 10)).await;
-        assert_eq!(follower.applied().await, applied, "{via:?}");
-    }
+    let follower = Follower::start().await;
+    follower.accept(append(0, 10, 2)).await;
+    assert_eq!(follower.snapshot(leader(), 5).await, leader());
+    assert_eq!(follower.applied().await, 5);
+    follower.accept(append(10, 10, 10)).await;
+    assert_eq!(follower.applied().await, 10);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_snapshot_of_committed_entries_is_acknowledged_after_their_flush() {
-    for (via, waits) in [(Via::Guard, true), (Via::OpenraftAlone, false)] {
+    let follower = Follower::start().await;
+    follower.accept(append(0, 2, 0)).await;
+    follower.disk.delay_flushes(SETTLE * 10);
+    let mut entries = pin!(follower.accept(append(2, 10, 10)));
+    assert!(timeout(SETTLE, &mut entries).await.is_err(), "the entries are not flushed yet");
+    let mut snapshot = pin!(follower.snapshot(leader(), 5));
+    assert!(timeout(SETTLE, &mut snapshot).await.is_err());
+    entries.await;
+    assert_eq!(snapshot.await, leader());
+}
+
+#[tokio::test(start_paused = true)]
+async fn entries_that_arrive_during_an_install_are_applied_after_it() {
+    // The entries come a few more turns of the runtime after the snapshot each time.
+    for turns in 0..12 {
         let follower = Follower::start().await;
-        follower.accept(append(0, 2, 0)).await;
-        follower.disk.delay_flushes(SETTLE * 10);
-        let mut entries = pin!(follower.accept(append(2, 10, 10)));
-        assert!(timeout(SETTLE, &mut entries).await.is_err(), "the entries are not flushed yet");
-        let mut snapshot = pin!(follower.snapshot(via, leader(), 5));
-        let early = timeout(SETTLE, &mut snapshot).await;
-        assert_eq!(early.is_err(), waits, "{via:?}");
-        entries.await;
-        if waits {
-            assert_eq!(snapshot.await, leader());
-        }
+        follower.accept(append(0, 2, 2)).await;
+        let entries = async {
+            for _ in 0..turns {
+                tokio::task::yield_now().await;
+            }
+            follower.accept(append(2, 10, 10)).await;
+        };
+        let (vote, ()) = tokio::join!(biased; follower.snapshot(leader(), 5), entries);
+        assert_eq!((vote, follower.applied().await), (leader(), 10), "{turns} turns");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_snapshot_beyond_the_log_is_installed_before_further_entries_are_taken() {
+async fn a_shorter_log_of_a_later_term_than_the_state_is_purged_at_start() {
     let follower = Follower::start().await;
-    follower.accept(append(0, 2, 2)).await;
-    let mut snapshot = pin!(follower.snapshot(Via::Guard, leader(), 5));
-    while !follower.installer.is_installing() {
-        assert_eq!((&mut snapshot).now_or_never(), None);
+    follower.accept(append(0, 4, 0)).await;
+    for (term, index, purged) in [(TERM - 1, 2, None), (TERM, 9, None), (TERM - 1, 9, Some(9))] {
+        log_storage::purge_superseded(&follower.wal, Some(Position { term, index })).await.unwrap();
+        assert_eq!(follower.wal.purged().map(|at| at.index), purged);
     }
-    assert!(follower.installer.clone().admit(append(2, 2, 2)).now_or_never().is_some(), "heartbeats pass");
-    let mut entries = pin!(follower.installer.clone().admit(append(2, 10, 10)));
-    assert!((&mut entries).now_or_never().is_none());
-
-    assert_eq!(snapshot.await, leader());
-    assert_eq!(follower.persistence.saved(), Some(Position { term: TERM, index: 4 }));
-    follower.accept(entries.await).await;
-    assert_eq!(follower.applied().await, 10);
 }
 
 #[tokio::test(start_paused = true)]
@@ -160,8 +148,7 @@ async fn a_deposed_leader_learns_of_its_successor_whatever_its_snapshot_holds() 
     let successor = Vote::new_committed(TERM + 1, 3);
     follower.accept(AppendEntriesRequest { vote: successor, ..append(0, 10, 2) }).await;
     for entries in [1, 5, 20] {
-        assert_eq!(follower.snapshot(Via::Guard, leader(), entries).await, successor);
+        assert_eq!(follower.snapshot(leader(), entries).await, successor);
     }
     assert_eq!(follower.applied().await, 2);
-    assert!(!follower.installer.is_installing());
 }

@@ -1,8 +1,8 @@
 //! Ends a leadership transfer that does not complete.
 //!
-//! From the start of a transfer openraft's leader refuses writes and sends no heartbeats, and it never leaves that state by itself.
-//! If no other voter can win an election, the cluster has no working leader for good. So the leader steps down after a while, and
-//! can then stand for election like any other voter.
+//! From the start of a transfer, openraft's leader refuses writes and sends no heartbeats. Only openraft's own election timer ends
+//! that state, and the store does not run it. If no other voter can win an election, the cluster has no working leader for good. So
+//! the leader steps down after a while, and can then stand for election like any other voter.
 
 use std::time::Duration;
 
@@ -61,7 +61,7 @@ impl Transfers {
     }
 }
 
-/// openraft has no call for this, so the leader gives its vote of the next term to the successor.
+/// openraft ignores a leader's request for an election, so the leader gives its vote of the next term to the successor.
 ///
 /// That is safe whatever the successor's log holds: the response goes to nobody, and when the successor asks for the vote itself, its
 /// log is compared first. If the term has ended in the meantime, the vote is refused or changes nothing.
@@ -78,7 +78,7 @@ async fn step_down(raft: &Raft, Transfer { term, successor }: Transfer) {
     let request = VoteRequest {
         vote: Vote::new(term + 1, successor),
         last_log_id: Some(LogId::new_term_index(term, u64::MAX)),
-        leadership_transfer: true,
+        leadership_transfer_from: Some(Vote::new_committed(term, *raft.node_id())),
     };
     if let Err(error) = raft.vote(request).await {
         tracing::debug!(%error, "cannot step down");
