@@ -250,6 +250,7 @@ fn a_deleted_node_is_refused_until_it_joins_again(cluster: &Cluster) {
         until_closed(watch);
     }
     node.until_refused(cluster, "its Node was deleted: create a token");
+    node.until_refused(cluster, r#""causes":[{"reason":"NodeDismissed"}]"#);
     assert_eq!(node.ask(&masters[1].1, RENEWAL, Some(&renewal)).0, 401);
     let list = cluster.kontiki("revoke", &["list"]);
     assert!(list.lines().any(|line| line.contains(" w1 ") && line.contains("Node deleted")), "{list}");
