@@ -25,7 +25,7 @@ const CLIENTS_WAIT: Duration = Duration::from_millis(20);
 /// Names the peer in what is logged during a call or a stream, in either direction. A stream has one span for all its messages.
 pub(crate) fn span(peer: u64) -> tracing::Span {
     // Without a parent: a stream outlives the request that opened it.
-    tracing::info_span!(parent: None, "raft_peer", peer = %format_args!("{peer:016x}"))
+    tracing::error_span!(parent: None, "raft_peer", peer = %format_args!("{peer:016x}"))
 }
 
 struct Connection {
