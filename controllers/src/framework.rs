@@ -48,7 +48,7 @@ impl Watch {
 }
 
 /// Names the keys that a change touches.
-pub type Touched = fn(&Occurrence<'_>, &mut dyn FnMut(Item));
+pub(crate) type Touched = fn(&Occurrence<'_>, &mut dyn FnMut(Item));
 
 /// A key of a controller's queue.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
