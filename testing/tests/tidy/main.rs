@@ -24,8 +24,8 @@ const FILE_LINES_MAX: usize = 600;
 /// Generated code, which has no limit on its length and no `//!` line. A test of `proto` allows no other file here.
 const GENERATED: &str = "proto/src/generated";
 
-/// Crates that may not be in the lock file: `ring` is the only crypto provider.
-const FORBIDDEN_CRATES: &[&str] = &["aws-lc-sys", "aws-lc-rs", "openssl-sys", "native-tls", "rsa"];
+/// Crates that may not be in the lock file: AWS-LC and ring are the only crypto providers.
+const FORBIDDEN_CRATES: &[&str] = &["openssl-sys", "native-tls", "rsa"];
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace is above this crate").to_owned()
@@ -57,7 +57,7 @@ fn complain(rule: &str, offences: &[String]) {
 }
 
 #[test]
-fn ring_is_the_only_crypto_provider() {
+fn no_further_crypto_provider_is_built_in() {
     let lock = fs::read_to_string(root().join("Cargo.lock")).expect("Cargo.lock is committed");
     let named = |name: &&str| lock.contains(&format!("name = \"{name}\"\n"));
     let found: Vec<String> = FORBIDDEN_CRATES.iter().filter(|n| named(n)).map(|n| (*n).to_owned()).collect();
