@@ -4,6 +4,7 @@ pub(crate) mod api_errors;
 pub(crate) mod checkpoint;
 pub(crate) mod config;
 pub(crate) mod contact;
+pub(crate) mod files;
 pub(crate) mod grpc;
 pub(crate) mod metrics;
 pub(crate) mod options;

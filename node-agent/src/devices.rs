@@ -31,6 +31,7 @@ use tokio::time::Instant;
 
 use crate::base::checkpoint::Checkpoint;
 use crate::base::config::Config;
+use crate::base::files::blocking;
 use crate::base::grpc::server;
 use crate::base::plugin_registration::{Handler, notify};
 use crate::pod::table::PodTable;
@@ -337,12 +338,11 @@ impl Devices {
         let saving = self.saving.clone().lock_owned().await;
         let (records, dir) = (self.state.lock().records.clone(), self.config.dir.clone());
         // The write goes on if its caller does not.
-        let write = tokio::task::spawn_blocking(move || {
+        let write = blocking(move || {
             let _saving = saving;
             records::save(&dir, &records)
         });
-        let written = write.await.unwrap_or_else(|error| Err(io::Error::other(error)));
-        written.map_err(|error| format!("cannot record the devices in {}: {error}", self.config.dir.display()))
+        write.await.map_err(|error| format!("cannot record the devices in {}: {error}", self.config.dir.display()))
     }
 
     /// For changes whose loss only repeats calls. A full disk must not keep pods from going.

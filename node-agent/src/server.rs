@@ -22,6 +22,8 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use client::listener::{Listener, Trust};
 use client::{Masters, Socket};
@@ -85,6 +87,22 @@ pub enum ServeError {
         #[source]
         source: std::io::Error,
     },
+}
+
+/// An error response: its status, and plain text as in the kubelet's.
+#[derive(Debug)]
+struct Refusal(StatusCode, String);
+
+impl Refusal {
+    fn bad_request(text: impl Into<String>) -> Self {
+        Self(StatusCode::BAD_REQUEST, text.into())
+    }
+}
+
+impl IntoResponse for Refusal {
+    fn into_response(self) -> Response {
+        (self.0, self.1).into_response()
+    }
 }
 
 /// A bound, not yet serving server.

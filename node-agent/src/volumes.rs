@@ -33,7 +33,6 @@ mod usage;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -53,6 +52,7 @@ pub(crate) use usage::{Readings, VolumeUsage};
 
 use crate::base::api_errors::Unavailable;
 use crate::base::checkpoint::Checkpoint;
+use crate::base::files::create_private;
 use crate::pod::container_logs::layout::VAR_LOG;
 use crate::pod::field_ref::Facts;
 
@@ -365,7 +365,7 @@ fn directory(pod_dir: &Path, kind: &str, name: &str) -> PathBuf {
 /// Volumes are open to every user, so the directories above them keep the node's other users out.
 pub(crate) fn create_parent(volume: &Path) -> Result<(), VolumeError> {
     let parent = volume.parent().unwrap_or(volume);
-    std::fs::DirBuilder::new().recursive(true).mode(0o750).create(parent).map_err(VolumeError::io(parent))
+    create_private(parent).map_err(VolumeError::io(parent))
 }
 
 fn fs_group(pod: &Pod) -> Result<Option<u32>, VolumeError> {

@@ -57,6 +57,15 @@ pub struct ServerTls {
     pub client_ca: Vec<u8>,
 }
 
+impl ServerTls {
+    /// When the serving certificate expires.
+    pub(crate) fn expiry(&self) -> Option<jiff::Timestamp> {
+        let der = self.certificate.leaf()?;
+        let (_, certificate) = x509_parser::parse_x509_certificate(&der).ok()?;
+        jiff::Timestamp::from_second(certificate.validity().not_after.timestamp()).ok()
+    }
+}
+
 impl Config {
     /// The directory of one pod's volumes and files.
     pub(crate) fn pod_dir(&self, uid: &str) -> PathBuf {

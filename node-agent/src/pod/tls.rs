@@ -1,7 +1,6 @@
 //! TLS to pods for probes and proxying. As in Kubernetes, the certificate is not verified.
 
 use std::io;
-use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 
 use rustls::ClientConfig;
@@ -13,17 +12,8 @@ use tokio_rustls::client::TlsStream;
 static CONFIG: LazyLock<Result<Arc<ClientConfig>, rustls::Error>> =
     LazyLock::new(|| client::tls::unverified_client_config().map(Arc::new));
 
-/// Speaks TLS on a connection to this address.
-///
-/// # Errors
-/// What the other side sent is no TLS, or none that this side speaks.
-pub(crate) async fn connect(tcp: TcpStream, address: IpAddr) -> io::Result<TlsStream<TcpStream>> {
-    let config = CONFIG.clone().map_err(io::Error::other)?;
-    TlsConnector::from(config).connect(ServerName::from(address), tcp).await
-}
-
-/// The same to an address or a name, for HTTP/2 if asked.
-pub(crate) async fn connect_to(tcp: TcpStream, host: &str, for_http2: bool) -> io::Result<TlsStream<TcpStream>> {
+/// Speaks TLS on a connection to an address or a name, for HTTP/2 if asked.
+pub(crate) async fn connect(tcp: TcpStream, host: &str, for_http2: bool) -> io::Result<TlsStream<TcpStream>> {
     let mut config = CONFIG.clone().map_err(io::Error::other)?;
     if for_http2 {
         Arc::make_mut(&mut config).alpn_protocols = vec![b"h2".to_vec()];

@@ -11,7 +11,8 @@ use jiff::{SignedDuration, Timestamp};
 use serde::Deserialize;
 use tokio::sync::mpsc;
 
-use super::Api;
+use super::{Api, Refusal};
+use crate::base::files::blocking;
 use crate::pod::container_logs::format::{Formatter, Selection};
 use crate::pod::container_logs::reader::LogReader;
 use crate::pod::table::Entry;
@@ -33,14 +34,6 @@ pub(super) struct Options {
     tail_lines: Option<u64>,
     limit_bytes: Option<usize>,
     stream: Option<String>,
-}
-
-struct Refusal(StatusCode, String);
-
-impl IntoResponse for Refusal {
-    fn into_response(self) -> Response {
-        (self.0, self.1).into_response()
-    }
 }
 
 pub(super) async fn get(
@@ -68,14 +61,13 @@ async fn open(api: &Api, namespace: &str, pod: &str, container: &str, options: &
     let path = api.config.pod_log_dir(namespace, pod, &uid).join(container).join(format!("{attempt}.log"));
     let formatter = Formatter::new(selection(options)?);
     let tail = options.tail_lines;
-    let opened = tokio::task::spawn_blocking(move || LogReader::open(&path, tail, formatter)).await;
+    let opened = blocking(move || LogReader::open(&path, tail, formatter)).await;
     let reader = match opened {
-        Ok(Ok(reader)) => reader,
-        Ok(Err(error)) if error.kind() == std::io::ErrorKind::NotFound => {
+        Ok(reader) => reader,
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
             let text = format!("the log of container \"{container}\" in pod \"{pod}\" is not there any more");
             return Err(Refusal(StatusCode::NOT_FOUND, text));
         }
-        Ok(Err(error)) => return Err(Refusal(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())),
         Err(error) => return Err(Refusal(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())),
     };
     let (sender, pieces) = mpsc::channel(PIECES_MAX);
@@ -98,10 +90,9 @@ async fn open(api: &Api, namespace: &str, pod: &str, container: &str, options: &
 
 /// Which start of the container is meant; answers as the kubelet does when there is none.
 fn attempt(entry: &Entry, pod: &str, container: &str, previous: bool) -> Result<u32, Refusal> {
-    let bad = |text: String| Refusal(StatusCode::BAD_REQUEST, text);
     let status = entry.container(container).ok_or_else(|| match crate::pod::any_container(&entry.pod, container) {
-        Some(_) => bad(format!("container \"{container}\" in pod \"{pod}\" is not available")),
-        None => bad(format!("container {container} is not valid for pod {pod}")),
+        Some(_) => Refusal::bad_request(format!("container \"{container}\" in pod \"{pod}\" is not available")),
+        None => Refusal::bad_request(format!("container {container} is not valid for pod {pod}")),
     })?;
     let count = u32::try_from(status.restart_count).unwrap_or(0);
     let is_waiting = status.state.as_ref().is_none_or(|state| state.running.is_none() && state.terminated.is_none());
@@ -109,7 +100,9 @@ fn attempt(entry: &Entry, pod: &str, container: &str, previous: bool) -> Result<
         // A container that waits for a restart: its latest run is the one that ended.
         (_, true) if status.last_state.as_ref().is_some_and(|state| state.terminated.is_some()) => Ok(count),
         (true, false) if count > 0 => Ok(count - 1),
-        (true, _) => Err(bad(format!("previous terminated container \"{container}\" in pod \"{pod}\" not found"))),
+        (true, _) => Err(Refusal::bad_request(format!(
+            "previous terminated container \"{container}\" in pod \"{pod}\" not found"
+        ))),
         (false, true) => {
             let waiting = status.state.as_ref().and_then(|state| state.waiting.as_ref());
             let reason = match waiting.and_then(|waiting| waiting.reason.as_deref()) {
@@ -117,7 +110,9 @@ fn attempt(entry: &Entry, pod: &str, container: &str, previous: bool) -> Result<
                 Some("ImagePullBackOff") => "trying and failing to pull image",
                 reason => reason.unwrap_or("ContainerCreating"),
             };
-            Err(bad(format!("container \"{container}\" in pod \"{pod}\" is waiting to start: {reason}")))
+            Err(Refusal::bad_request(format!(
+                "container \"{container}\" in pod \"{pod}\" is waiting to start: {reason}"
+            )))
         }
         (false, false) => Ok(count),
     }
@@ -135,8 +130,7 @@ fn selection(options: &Options) -> Result<Selection, Refusal> {
         Some("Stdout") => Some("stdout"),
         Some("Stderr") => Some("stderr"),
         Some(other) => {
-            let text = format!("stream {other:?} is unknown: use All, Stdout or Stderr");
-            return Err(Refusal(StatusCode::BAD_REQUEST, text));
+            return Err(Refusal::bad_request(format!("stream {other:?} is unknown: use All, Stdout or Stderr")));
         }
     };
     let timestamps = is_set(options.timestamps.as_ref());

@@ -29,10 +29,7 @@ pub(crate) fn router<S: Clone + Send + Sync + 'static>(
 }
 
 async fn serve(State((config, settings, network)): State<(Arc<Config>, Value, Arc<PodNetwork>)>) -> Json<Value> {
-    let expires = config.tls.certificate.leaf().and_then(|der| {
-        let (_, certificate) = x509_parser::parse_x509_certificate(&der).ok()?;
-        jiff::Timestamp::from_second(certificate.validity().not_after.timestamp()).ok()
-    });
+    let expires = config.tls.expiry();
     let (now, impaired) = (apimachinery::clock::now(), network.impaired_peers());
     Json(json!({ "time": now, "certificateExpires": expires, "settings": settings, "impairedPeers": impaired }))
 }

@@ -23,12 +23,12 @@ pub(super) async fn kubelet(State(api): State<Api>) -> String {
     out.add("kubelet_running_containers", "Running containers.", &[("container_state", "running")], running);
     out.add("process_cpu_seconds_total", "The agent's CPU time.", &[], cpu_seconds);
     out.add("process_resident_memory_bytes", "The agent's resident memory.", &[], resident);
-    if let Some(left) = seconds_left(&api) {
+    let seconds_left = |expiry: jiff::Timestamp| expiry.as_second() - apimachinery::clock::now().as_second();
+    if let Some(left) = api.config.tls.expiry().map(seconds_left) {
         let help = "The time until the serving certificate expires.";
         out.add("kubelet_certificate_manager_server_ttl_seconds", help, &[], left);
     }
-    if let Some(expiry) = metrics::client_certificate_expiry() {
-        let left = expiry.as_second() - apimachinery::clock::now().as_second();
+    if let Some(left) = metrics::client_certificate_expiry().map(seconds_left) {
         let help = "The time until the client certificate expires.";
         out.add("kubelet_certificate_manager_client_ttl_seconds", help, &[], left);
     }
@@ -42,12 +42,6 @@ pub(super) async fn kubelet(State(api): State<Api>) -> String {
         node_agent_network::dns::metrics_text(),
     ]
     .concat()
-}
-
-fn seconds_left(api: &Api) -> Option<i64> {
-    let der = api.config.tls.certificate.leaf()?;
-    let (_, certificate) = x509_parser::parse_x509_certificate(&der).ok()?;
-    Some(certificate.validity().not_after.timestamp() - apimachinery::clock::now().as_second())
 }
 
 /// The checks of the containers that are running.

@@ -31,8 +31,8 @@ use node_agent_runtime::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::Refusal;
 use crate::pod::table::PodTable;
-use upgrade::Refusal;
 
 /// Connections that may be open at once.
 const SESSIONS_MAX: usize = 512;
@@ -92,13 +92,7 @@ impl Streaming {
         if self.sessions.len() >= SESSIONS_MAX {
             return Err(Refusal(StatusCode::TOO_MANY_REQUESTS, "too many streaming sessions".to_owned()));
         }
-        let stop = self.stop.clone();
-        self.sessions.spawn(FutureExt::boxed(async move {
-            tokio::select! {
-                () = session => {}
-                () = stop.cancelled() => {}
-            }
-        }));
+        self.sessions.spawn(FutureExt::boxed(self.stop.clone().run_until_cancelled_owned(session)));
         Ok(())
     }
 
@@ -134,6 +128,6 @@ fn no_pod() -> Refusal {
 /// The pairs of a request's query, in their order.
 fn query(request: &Request) -> Result<Vec<(String, String)>, Refusal> {
     let pairs = axum::extract::Query::<Vec<(String, String)>>::try_from_uri(request.uri());
-    let pairs = pairs.map_err(|error| Refusal(StatusCode::BAD_REQUEST, error.to_string()))?;
+    let pairs = pairs.map_err(|error| Refusal::bad_request(error.to_string()))?;
     Ok(pairs.0)
 }

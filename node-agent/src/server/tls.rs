@@ -19,9 +19,14 @@ pub(super) fn server_config(
     let failed = |what: &str, error: &dyn std::fmt::Display| ServeError::Tls(format!("{what}: {error}"));
     let provider = Arc::new(tls_provider::provider());
     let mut roots = RootCertStore::empty();
-    for certificate in certificates(&tls.client_ca, "client authority")? {
+    for certificate in CertificateDer::pem_slice_iter(&tls.client_ca) {
+        let certificate = certificate.map_err(|error| failed("client authority", &error))?;
         roots.add(certificate).map_err(|error| failed("client authority", &error))?;
     }
+    if roots.is_empty() {
+        return Err(failed("client authority", &"no certificate in PEM form"));
+    }
+
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone())
         .allow_unauthenticated()
         .build()
@@ -37,13 +42,4 @@ pub(super) fn server_config(
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     config.time_provider = Arc::new(client::tls::ProcessClock);
     Ok(config)
-}
-
-fn certificates(pem: &[u8], what: &str) -> Result<Vec<CertificateDer<'static>>, ServeError> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    match found {
-        Ok(list) if !list.is_empty() => Ok(list),
-        Ok(_) => Err(ServeError::Tls(format!("{what}: no certificate in PEM form"))),
-        Err(error) => Err(ServeError::Tls(format!("{what}: {error}"))),
-    }
 }

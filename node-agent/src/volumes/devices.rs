@@ -9,7 +9,7 @@ use nix::mount::MsFlags;
 use node_agent_runtime::runtime::BlockDevice;
 use rustix::fs::{CWD, FileType, Mode};
 
-use super::kubelet_dir;
+use crate::base::files::create_private;
 
 /// Makes a device file for the device at `source`, which every user of the container can open. It blocks.
 ///
@@ -22,7 +22,7 @@ pub(crate) fn make(pod_dir: &Path, name: &str, source: &Path, read_only: bool) -
     // The state directory may be mounted with `nodev`.
     let directory = pod_dir.join("devices");
     if !mount_point::is_mounted(&directory)? {
-        kubelet_dir::create_private(&directory)?;
+        create_private(&directory)?;
         let flags = MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC;
         nix::mount::mount(Some("tmpfs"), &directory, Some("tmpfs"), flags, Some("mode=700,size=64k"))?;
     }

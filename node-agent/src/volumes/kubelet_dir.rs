@@ -4,12 +4,14 @@
 //! the paths in CSI calls are translated, so several nodes on one machine each have their own (decision 68).
 
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
+
 use std::path::{Path, PathBuf};
 
 use linux::{mount_point, mountinfo};
 use nix::mount::{MntFlags, MsFlags};
 use parking_lot::Mutex;
+
+use crate::base::files::create_private;
 
 /// The path in drivers' manifests.
 pub const KUBELET_DIR: &str = "/var/lib/kubelet";
@@ -97,11 +99,6 @@ impl KubeletDir {
         std::fs::remove_dir(&self.root).ok();
         Ok(())
     }
-}
-
-/// Volumes are open to every user, so the directories above them keep the node's other users out.
-pub(super) fn create_private(directory: &Path) -> io::Result<()> {
-    std::fs::DirBuilder::new().recursive(true).mode(0o750).create(directory)
 }
 
 /// Removes the directories that contain nothing else, down to `depth` levels below `top`. It enters no mount.

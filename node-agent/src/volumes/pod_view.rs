@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use k8s_openapi::api::core::v1::Volume;
 use linux::{files, mount_point};
 
-use super::kubelet_dir::create_private;
 use super::{KubeletDir, VolumeError};
+use crate::base::files::create_private;
 
 /// The parent of a pod's `emptyDir` volumes, below its directory.
 pub(crate) const EMPTY_DIRS: &str = "volumes/kubernetes.io~empty-dir";

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{DirBuilderExt, FileTypeExt};
+use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +25,7 @@ use tokio::task::JoinSet;
 use tonic::Status;
 
 use super::{authority, unix};
+use crate::base::files::create_private;
 
 /// The name of every socket that the agent serves.
 const SOCKET: &str = "kubelet.sock";
@@ -65,7 +66,7 @@ pub(crate) async fn serve(directory: &Path, methods: Methods) {
 }
 
 async fn listen(directory: &Path) -> io::Result<UnixListener> {
-    fs::DirBuilder::new().recursive(true).mode(0o750).create(directory)?;
+    create_private(directory)?;
     remove_sockets(directory).await?;
     // A socket's address is too short for some directories.
     let opened = File::open(directory)?;

@@ -17,6 +17,7 @@ use rustix::fs::FallocateFlags;
 
 use super::pressure::Signal;
 use super::{INTERVAL, Inputs, node_pressure, usage};
+use crate::base::files::blocking;
 
 /// Enough for a master's whole log and a snapshot file.
 const BYTES_MAX: i64 = 512 << 20;
@@ -41,7 +42,7 @@ pub(super) async fn keep(inputs: &Inputs) {
     loop {
         let (dir, has_pods) = (inputs.config.dir.clone(), !usage::evictable(&inputs.table).is_empty());
         let work = move || adjust(&path(&dir), size, capacity::amounts(&dir).storage_available, threshold, has_pods);
-        match tokio::task::spawn_blocking(work).await.map_err(io::Error::other).flatten() {
+        match blocking(work).await {
             Ok(true) => {
                 let message = format!(
                     "The disk is full and no pod is left to evict, so the master gets the {} MiB that were held back for it: \

@@ -13,6 +13,7 @@ use linux::{capacity, files};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{INTERVAL, Inputs, Signal, limit_pods, usage};
+use crate::base::files::blocking;
 use crate::pod::{self, resources::amount, status::is_final};
 
 /// The node's own copy of the reservation, which outlasts the master's directory.
@@ -37,7 +38,7 @@ pub(super) async fn run(inputs: &Inputs) {
             if next != held || read(reserved) != told {
                 let (reserved, record) = (reserved.clone(), inputs.config.dir.join(RECORD));
                 let save = move || write(&reserved, told).and_then(|()| write(&record, Some(next)));
-                match tokio::task::spawn_blocking(save).await.unwrap_or_else(|error| Err(error.into())) {
+                match blocking(save).await {
                     Ok(()) => manager.lent.store(most - next, Relaxed),
                     Err(error) => {
                         // The master may have been told.

@@ -4,10 +4,11 @@
 //! directory there, and the agent removes only what it has such a link to (decision 83). All functions block.
 
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt, symlink};
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use crate::base::files::create_private;
 use linux::files::remove_all;
 use node_agent_runtime::runtime::ContainerStatus;
 use rustix::fs::{CWD, Mode, OFlags, RenameFlags, ResolveFlags, openat2, renameat_with};
@@ -25,10 +26,6 @@ const STEM_MAX: usize = 251;
 pub(crate) fn create_root(root: &Path) -> io::Result<()> {
     fs::create_dir_all(root.join(CONTAINERS))?;
     create_private(&root.join(PODS))
-}
-
-fn create_private(directory: &Path) -> io::Result<()> {
-    fs::DirBuilder::new().recursive(true).mode(PRIVATE).create(directory)
 }
 
 /// Creates a pod's directory, below `var_log` if there is one. It moves a directory that is not there yet.

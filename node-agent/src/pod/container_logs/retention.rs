@@ -14,6 +14,7 @@ use node_agent_runtime::runtime::Runtime;
 
 use super::{layout, rotated_logs};
 use crate::base::config::Config;
+use crate::base::files::blocking;
 use crate::base::options::EvictionOptions;
 use crate::pod;
 use crate::pod::table::{Entry, PodTable};
@@ -145,12 +146,6 @@ pub(crate) async fn remove_of_finished_pods(inputs: &Inputs) {
     if let Err(error) = blocking(move || directories.iter().try_for_each(|directory| layout::remove(directory))).await {
         tracing::warn!(%error, "cannot remove the logs of finished pods");
     }
-}
-
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    // Boxed, so that tokio's task code is compiled for each type of result, and not for each caller.
-    let work: Box<dyn FnOnce() -> _ + Send> = Box::new(work);
-    tokio::task::spawn_blocking(work).await?
 }
 
 #[cfg(test)]

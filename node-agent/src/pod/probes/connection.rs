@@ -56,7 +56,7 @@ impl Endpoint {
         if !with_tls {
             return Ok(Either::Left(tcp));
         }
-        let tls = tls::connect_to(tcp, &self.host, for_http2).await;
+        let tls = tls::connect(tcp, &self.host, for_http2).await;
         tls.map(Either::Right).map_err(|error| format!("TLS with {self}: {error}"))
     }
 }

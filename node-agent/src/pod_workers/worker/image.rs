@@ -1,6 +1,5 @@
 //! The images that a container needs: its own, and those that it mounts.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,6 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::Worker;
 use super::sandbox::chain;
+use crate::base::files::blocking;
 use crate::pod::worker_state::Failure;
 use crate::pod::{any_container, environment, plan, runs};
 
@@ -299,12 +299,6 @@ fn mounted_part(tree: &Path, mount: &VolumeMount, variables: &[(String, String)]
         part = environment::sub_path(expression, variables).map_err(|error| format!("subPathExpr: {error}"))?;
     }
     volumes::sub_path(tree, &part).map_err(|error| format!("subPath {part:?}: {error}"))
-}
-
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    // Boxed, so that tokio's task code is compiled for each type of result, and not for each caller.
-    let work: Box<dyn FnOnce() -> _ + Send> = Box::new(work);
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
 }
 
 /// The API fills the policy in; for objects that passed it by, the rule is the same: `latest` is always looked up.

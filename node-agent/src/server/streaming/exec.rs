@@ -3,17 +3,15 @@
 use std::time::Duration;
 
 use axum::extract::{Path, Request, State};
-use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use bytes::Bytes;
 use node_agent_runtime::runtime::{Attached, Exec, ExecSpec, Stream};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::remote_command::{self, Accepted, Outcome, Sizes, Streams, Wanted};
-use super::upgrade::Refusal;
+use super::remote_command::{self, Outcome, Sizes, Streams, Wanted};
 use super::wire::Output;
-use super::{Place, Streaming, query};
+use super::{Place, Refusal, Streaming, query};
 
 const PIECE: usize = 32 * 1024;
 /// How long an attached client still gets output after its input has ended, if the container's input stays open.
@@ -24,21 +22,15 @@ pub(super) async fn exec(
     State(streaming): State<Streaming>,
     Path((namespace, pod, container)): Path<(String, String, String)>,
     request: Request,
-) -> Response {
-    let begin = || {
-        let query = query(&request)?;
-        let wanted = Wanted::new(&query)?;
-        let place = streaming.container(&namespace, &pod, &container)?;
-        let args: Vec<String> = query.into_iter().filter(|(key, _)| key == "command").map(|(_, value)| value).collect();
-        if args.is_empty() {
-            return Err(Refusal(StatusCode::BAD_REQUEST, "you must specify a command".to_owned()));
-        }
-        Ok((wanted, place, args))
-    };
-    let (wanted, place, args) = match begin() {
-        Ok(begun) => begun,
-        Err(refusal) => return refusal.into_response(),
-    };
+) -> Result<Response, Refusal> {
+    let query = query(&request)?;
+    let wanted = Wanted::new(&query)?;
+    let place = streaming.container(&namespace, &pod, &container)?;
+    let args: Vec<String> = query.into_iter().filter(|(key, _)| key == "command").map(|(_, value)| value).collect();
+    if args.is_empty() {
+        return Err(Refusal::bad_request("you must specify a command"));
+    }
+
     serve(streaming, request, wanted, async move |streaming, streams| {
         run(&streaming, &place, args, wanted, streams).await
     })
@@ -49,38 +41,30 @@ pub(super) async fn attach(
     State(streaming): State<Streaming>,
     Path((namespace, pod, container)): Path<(String, String, String)>,
     request: Request,
-) -> Response {
-    let wanted = query(&request).and_then(|query| Wanted::new(&query));
-    let place = streaming.container(&namespace, &pod, &container);
-    match (wanted, place) {
-        (Ok(wanted), Ok(place)) => serve(streaming, request, wanted, async move |streaming, streams| {
-            join(&streaming, &place, wanted, streams).await
-        }),
-        (Err(refusal), _) | (_, Err(refusal)) => refusal.into_response(),
-    }
+) -> Result<Response, Refusal> {
+    let wanted = Wanted::new(&query(&request)?)?;
+    let place = streaming.container(&namespace, &pod, &container)?;
+    serve(streaming, request, wanted, async move |streaming, streams| join(&streaming, &place, wanted, streams).await)
 }
 
 /// Answers, and goes on with the connection in a task of its own.
-fn serve<F, W>(streaming: Streaming, request: Request, wanted: Wanted, work: W) -> Response
+fn serve<F, W>(streaming: Streaming, request: Request, wanted: Wanted, work: W) -> Result<Response, Refusal>
 where
     W: FnOnce(Streaming, Streams) -> F + Send + 'static,
     F: Future<Output = ()> + Send,
 {
-    let accepted = remote_command::accept(request, wanted);
-    let answered = accepted.and_then(|Accepted { upgrade, wanted }| {
-        let (transport, protocol) = (upgrade.transport, upgrade.protocol.clone());
-        let (response, connecting) = upgrade.answer()?;
-        let further = streaming.clone();
-        streaming.spawn(async move {
-            let Some(io) = connecting.connected().await else { return };
-            match remote_command::open(io, transport, &protocol, wanted).await {
-                Ok(streams) => work(further, streams).await,
-                Err(error) => tracing::debug!(error, "a streaming client failed before its command started"),
-            }
-        })?;
-        Ok(response)
-    });
-    answered.unwrap_or_else(IntoResponse::into_response)
+    let upgrade = remote_command::accept(request)?;
+    let (transport, protocol) = (upgrade.transport, upgrade.protocol.clone());
+    let (response, connecting) = upgrade.answer()?;
+    let further = streaming.clone();
+    streaming.spawn(async move {
+        let Some(io) = connecting.connected().await else { return };
+        match remote_command::open(io, transport, &protocol, wanted).await {
+            Ok(streams) => work(further, streams).await,
+            Err(error) => tracing::debug!(error, "a streaming client failed before its command started"),
+        }
+    })?;
+    Ok(response)
 }
 
 async fn run(streaming: &Streaming, place: &Place, args: Vec<String>, wanted: Wanted, mut streams: Streams) {

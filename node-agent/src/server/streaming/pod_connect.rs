@@ -7,17 +7,16 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use axum::body::Body;
 use axum::extract::{Path, Request, State};
-use axum::http::{HeaderValue, StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::http::{StatusCode, header};
+use axum::response::Response;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-use super::upgrade::Refusal;
-use super::{Streaming, no_pod};
+use super::upgrade::switch_to;
+use super::{Refusal, Streaming, no_pod};
 use crate::pod::tls;
 
 /// What the connection becomes: the bytes of a TCP connection, or those within TLS.
@@ -33,36 +32,23 @@ pub(super) async fn serve(
     State(streaming): State<Streaming>,
     Path((namespace, pod, port)): Path<(String, String, u16)>,
     request: Request,
-) -> Response {
-    let prepared = prepare(&streaming, &namespace, &pod, request);
-    let (address, connection, protocol) = match prepared {
-        Ok(prepared) => prepared,
-        Err(refusal) => return refusal.into_response(),
-    };
+) -> Result<Response, Refusal> {
+    let (address, connection, protocol) = prepare(&streaming, &namespace, &pod, request)?;
     let connected = tokio::time::timeout(CONNECT_TIMEOUT, connect(address, port, protocol)).await;
-    let mut pod = match connected {
-        Ok(Ok(connected)) => connected,
-        Ok(Err(error)) => return Refusal(StatusCode::BAD_GATEWAY, error.to_string()).into_response(),
-        Err(_) => return Refusal(StatusCode::GATEWAY_TIMEOUT, "no response".to_owned()).into_response(),
-    };
-    let spawned = streaming.spawn(async move {
+    let connected = connected.map_err(|_| Refusal(StatusCode::GATEWAY_TIMEOUT, "no response".to_owned()))?;
+    let mut pod = connected.map_err(|error| Refusal(StatusCode::BAD_GATEWAY, error.to_string()))?;
+
+    streaming.spawn(async move {
         let Ok(upgraded) = connection.await else { return };
         // How the connection ends is for its two sides to know.
         tokio::io::copy_bidirectional(&mut TokioIo::new(upgraded), &mut pod).await.ok();
-    });
-    if let Err(refusal) = spawned {
-        return refusal.into_response();
-    }
-    let mut response = Response::new(Body::empty());
-    *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-    response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
-    response.headers_mut().insert(header::UPGRADE, HeaderValue::from_static(protocol));
-    response
+    })?;
+    Ok(switch_to(protocol))
 }
 
 async fn connect(address: IpAddr, port: u16, protocol: &str) -> io::Result<Box<dyn Io>> {
     let tcp = TcpStream::connect((address, port)).await?;
-    Ok(if protocol == TLS { Box::new(tls::connect(tcp, address).await?) } else { Box::new(tcp) })
+    Ok(if protocol == TLS { Box::new(tls::connect(tcp, &address.to_string(), false).await?) } else { Box::new(tcp) })
 }
 
 /// The pod's address, the connection to the caller, and what it becomes.
@@ -72,7 +58,7 @@ fn prepare(
     pod: &str,
     mut request: Request,
 ) -> Result<(IpAddr, OnUpgrade, &'static str), Refusal> {
-    let required = || Refusal(StatusCode::BAD_REQUEST, format!("Upgrade to {TCP} or {TLS} required"));
+    let required = || Refusal::bad_request(format!("Upgrade to {TCP} or {TLS} required"));
     let asked = request.headers().get(header::UPGRADE).ok_or_else(required)?;
     let protocol = [TCP, TLS].into_iter().find(|protocol| asked == protocol).ok_or_else(required)?;
     let connection = request.extensions_mut().remove::<OnUpgrade>().ok_or_else(required)?;

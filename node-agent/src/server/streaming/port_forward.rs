@@ -11,8 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{Path, Request, State};
-use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use hyper::upgrade::Upgraded;
@@ -23,10 +22,11 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::spdy::{Session, Stream};
-use super::upgrade::{self, Refusal, Transport};
+use super::upgrade::{self, Transport};
 use super::websocket::{self, Channels};
 use super::wire::Output;
-use super::{Network, Streaming, query};
+use super::{Network, Refusal, Streaming, query};
+use crate::base::files::blocking;
 
 const SPDY_PROTOCOLS: [&str; 1] = ["portforward.k8s.io"];
 const TUNNEL: &str = "SPDY/3.1+portforward.k8s.io";
@@ -45,18 +45,14 @@ pub(super) async fn serve(
     State(streaming): State<Streaming>,
     Path((namespace, pod)): Path<(String, String)>,
     request: Request,
-) -> Response {
-    answer(&streaming, &namespace, &pod, request).unwrap_or_else(IntoResponse::into_response)
-}
-
-fn answer(streaming: &Streaming, namespace: &str, pod: &str, request: Request) -> Result<Response, Refusal> {
+) -> Result<Response, Refusal> {
     let ports = ports(&query(&request)?)?;
-    let network = Arc::new(streaming.network(namespace, pod)?);
+    let network = Arc::new(streaming.network(&namespace, &pod)?);
     let upgrade = upgrade::accept(request, &SPDY_PROTOCOLS, &WEBSOCKET_PROTOCOLS)?;
     let (transport, protocol) = (upgrade.transport, upgrade.protocol.clone());
     let by_channels = transport == Transport::WebSocket && protocol != TUNNEL;
     if by_channels && ports.is_empty() {
-        return Err(Refusal(StatusCode::BAD_REQUEST, "query parameter \"port\" is required".to_owned()));
+        return Err(Refusal::bad_request("query parameter \"port\" is required"));
     }
     let (response, connecting) = upgrade.answer()?;
     streaming.spawn(async move {
@@ -76,8 +72,8 @@ fn ports(query: &[(String, String)]) -> Result<Vec<u16>, Refusal> {
     let ports: Result<Vec<u16>, _> = named.map(|text| port(text).ok_or(text)).collect();
     match ports {
         Ok(ports) if ports.len() <= PORTS_MAX => Ok(ports),
-        Ok(_) => Err(Refusal(StatusCode::BAD_REQUEST, format!("more than {PORTS_MAX} ports"))),
-        Err(text) => Err(Refusal(StatusCode::BAD_REQUEST, format!("unable to parse {text:?} as a port"))),
+        Ok(_) => Err(Refusal::bad_request(format!("more than {PORTS_MAX} ports"))),
+        Err(text) => Err(Refusal::bad_request(format!("unable to parse {text:?} as a port"))),
     }
 }
 
@@ -209,11 +205,11 @@ async fn connect(namespace: Option<PathBuf>, port: u16) -> Result<TcpStream, Str
         connected.set_nonblocking(true)?;
         Ok(connected)
     };
-    let dialled = tokio::task::spawn_blocking(move || match namespace {
+    let dialled = blocking(move || match namespace {
         Some(namespace) => node_agent_network::network::netns::within(&namespace, dial),
         None => dial(),
     });
-    let dialled = dialled.await.map_err(io::Error::other).flatten().and_then(TcpStream::from_std);
+    let dialled = dialled.await.and_then(TcpStream::from_std);
     dialled.map_err(|error| format!("failed to connect to localhost:{port} inside the pod: {error}"))
 }
 

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use axum::extract::Request;
-use axum::http::StatusCode;
 use bytes::Bytes;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
@@ -15,8 +14,9 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
+use super::Refusal;
 use super::spdy::{Session, Stream};
-use super::upgrade::{self, Refusal, Transport, Upgrade};
+use super::upgrade::{self, Transport, Upgrade};
 use super::websocket::Channels;
 use super::wire::Output;
 
@@ -51,8 +51,7 @@ impl Wanted {
         // A terminal has one output.
         let (stdin, stdout, stderr) = (is_set("input"), is_set("output"), is_set("error") && !terminal);
         if !(stdin || stdout || stderr) {
-            let text = "you must specify at least 1 of stdin, stdout, stderr";
-            return Err(Refusal(StatusCode::BAD_REQUEST, text.to_owned()));
+            return Err(Refusal::bad_request("you must specify at least 1 of stdin, stdout, stderr"));
         }
         Ok(Self { stdin, stdout, stderr, terminal })
     }
@@ -144,16 +143,9 @@ impl Streams {
     }
 }
 
-/// A negotiated command; the answer to the client still has to be sent.
-pub(super) struct Accepted {
-    pub(super) upgrade: Upgrade,
-    pub(super) wanted: Wanted,
-}
-
 /// Agrees with the client on a protocol.
-pub(super) fn accept(request: Request, wanted: Wanted) -> Result<Accepted, Refusal> {
-    let upgrade = upgrade::accept(request, &SPDY_PROTOCOLS, &WEBSOCKET_PROTOCOLS)?;
-    Ok(Accepted { upgrade, wanted })
+pub(super) fn accept(request: Request) -> Result<Upgrade, Refusal> {
+    upgrade::accept(request, &SPDY_PROTOCOLS, &WEBSOCKET_PROTOCOLS)
 }
 
 /// Opens the streams on the upgraded connection; an error is for the log.

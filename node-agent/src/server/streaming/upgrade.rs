@@ -1,27 +1,16 @@
 //! HTTP upgrades: negotiates the transport and its subprotocol.
 
-use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 
-use super::websocket;
+use super::{Refusal, websocket};
 
 const SPDY: &str = "SPDY/3.1";
 const SPDY_VERSION: HeaderName = HeaderName::from_static("x-stream-protocol-version");
 const SPDY_ACCEPTED: HeaderName = HeaderName::from_static("x-accepted-stream-protocol-versions");
-
-/// An answer instead of a connection: plain text, as the kubelet's are.
-#[derive(Debug)]
-pub(super) struct Refusal(pub(super) StatusCode, pub(super) String);
-
-impl IntoResponse for Refusal {
-    fn into_response(self) -> Response {
-        (self.0, self.1).into_response()
-    }
-}
 
 /// What carries the streams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,22 +31,18 @@ pub(super) struct Upgrade {
 impl Upgrade {
     /// The answer that changes the connection; it is there once the answer is sent.
     pub(super) fn answer(self) -> Result<(Response, Connecting), Refusal> {
-        let invalid = |error: &dyn std::fmt::Display| Refusal(StatusCode::BAD_REQUEST, error.to_string());
+        let value = |text: &str| HeaderValue::from_str(text).map_err(|error| Refusal::bad_request(error.to_string()));
         let name = match self.transport {
-            Transport::Spdy => HeaderValue::from_static(SPDY),
-            Transport::WebSocket => HeaderValue::from_static("websocket"),
+            Transport::Spdy => SPDY,
+            Transport::WebSocket => "websocket",
         };
-        let protocol = HeaderValue::from_str(&self.protocol).map_err(|error| invalid(&error))?;
-        let mut response = Response::new(Body::empty());
-        *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+        let protocol = value(&self.protocol)?;
+        let mut response = switch_to(name);
         let headers = response.headers_mut();
-        headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
-        headers.insert(header::UPGRADE, name);
         match &self.key {
             None => drop(headers.insert(SPDY_VERSION, protocol)),
             Some(key) => {
-                let accept = HeaderValue::from_str(&websocket::accept_key(key)).map_err(|error| invalid(&error))?;
-                headers.insert(header::SEC_WEBSOCKET_ACCEPT, accept);
+                headers.insert(header::SEC_WEBSOCKET_ACCEPT, value(&websocket::accept_key(key))?);
                 if !self.protocol.is_empty() {
                     headers.insert(header::SEC_WEBSOCKET_PROTOCOL, protocol);
                 }
@@ -65,6 +50,11 @@ impl Upgrade {
         }
         Ok((response, Connecting(self.connection)))
     }
+}
+
+/// The response that hands the connection over to `protocol`.
+pub(super) fn switch_to(protocol: &'static str) -> Response {
+    (StatusCode::SWITCHING_PROTOCOLS, [(header::CONNECTION, "Upgrade"), (header::UPGRADE, protocol)]).into_response()
 }
 
 /// A connection that is about to change.
@@ -79,7 +69,6 @@ impl Connecting {
 
 /// Agrees with the client on the first of its protocols that is among these.
 pub(super) fn accept(mut request: Request, spdy: &[&str], websocket: &[&str]) -> Result<Upgrade, Refusal> {
-    let bad = |text: &str| Refusal(StatusCode::BAD_REQUEST, text.to_owned());
     let headers = request.headers();
     let asked = headers.get(header::UPGRADE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let is_upgrade = words(headers, &header::CONNECTION).any(|word| word.eq_ignore_ascii_case("upgrade"));
@@ -87,16 +76,19 @@ pub(super) fn accept(mut request: Request, spdy: &[&str], websocket: &[&str]) ->
         (Transport::Spdy, choose_spdy(headers, spdy)?, None)
     } else if is_upgrade && asked.eq_ignore_ascii_case("websocket") {
         if headers.get(header::SEC_WEBSOCKET_VERSION).is_none_or(|version| version != "13") {
-            return Err(bad("only WebSocket version 13 is supported"));
+            return Err(Refusal::bad_request("only WebSocket version 13 is supported"));
         }
         let key = headers.get(header::SEC_WEBSOCKET_KEY).and_then(|key| key.to_str().ok());
-        let key = key.ok_or_else(|| bad("a WebSocket without a key"))?.to_owned();
+        let key = key.ok_or_else(|| Refusal::bad_request("a WebSocket without a key"))?.to_owned();
         (Transport::WebSocket, choose_websocket(headers, websocket)?, Some(key))
     } else {
-        return Err(bad("Upgrade request required"));
+        return Err(Refusal::bad_request("Upgrade request required"));
     };
     // HTTP/2 has no upgrades of this kind.
-    let connection = request.extensions_mut().remove::<OnUpgrade>().ok_or_else(|| bad("Upgrade request required"))?;
+    let connection = request
+        .extensions_mut()
+        .remove::<OnUpgrade>()
+        .ok_or_else(|| Refusal::bad_request("Upgrade request required"))?;
     Ok(Upgrade { transport, protocol, key, connection })
 }
 
@@ -109,7 +101,7 @@ fn choose_spdy(headers: &HeaderMap, known: &[&str]) -> Result<String, Refusal> {
     let asked: Vec<&str> = words(headers, &SPDY_VERSION).collect();
     if asked.is_empty() {
         let text = format!("unable to upgrade: {SPDY_VERSION} is required");
-        return Err(Refusal(StatusCode::BAD_REQUEST, text));
+        return Err(Refusal::bad_request(text));
     }
     let chosen = asked.iter().find(|protocol| known.contains(protocol));
     chosen.map(|protocol| (*protocol).to_owned()).ok_or_else(|| {
@@ -134,6 +126,8 @@ fn choose_websocket(headers: &HeaderMap, known: &[&str]) -> Result<String, Refus
 
 #[cfg(test)]
 mod tests {
+    use axum::body::Body;
+
     use super::*;
 
     fn request(headers: &[(&str, &str)]) -> Request {

@@ -75,11 +75,6 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         Self { read, wire, frame: None, first: true, answered: CancellationToken::new() }
     }
 
-    /// Stops to answer.
-    fn into_read(self) -> R {
-        self.read
-    }
-
     /// The next piece; `None` when the client has closed the connection.
     async fn next(&mut self) -> io::Result<Option<Piece>> {
         loop {
@@ -181,7 +176,7 @@ impl Channels {
                 () = stopped.cancelled() => true,
             };
             if stopped && closing.send(frame::close(NORMAL)).await.is_ok() {
-                let read = sorter.reader.into_read();
+                let read = sorter.reader.read;
                 drop(closing);
                 wire::linger(read).await;
             }
@@ -305,7 +300,7 @@ pub(super) fn tunnel(io: impl AsyncRead + AsyncWrite + Send + 'static) -> Duplex
         };
         match result {
             Ok(()) if closed => {
-                let read = reader.into_read();
+                let read = reader.read;
                 drop(wire);
                 wire::linger(read).await;
             }

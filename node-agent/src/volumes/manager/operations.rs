@@ -14,8 +14,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::records::{self, Publication, Record, Records};
 use super::source;
+use crate::base::files::create_private;
 use crate::base::metrics::storage_operation;
-use crate::volumes::kubelet_dir::{create_private, remove_empty_tree};
+use crate::volumes::kubelet_dir::remove_empty_tree;
 use crate::volumes::plugin::{Cutoff, Needs, Plugin, Published, Staged, VolumeSpec, sha256};
 use crate::volumes::plugins::on_thread;
 use crate::volumes::plugins::program::Program;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use linux::files;
 use serde::{Deserialize, Serialize};
 
-use crate::volumes::kubelet_dir::create_private;
+use crate::base::files::create_private;
 use crate::volumes::plugin::{VolumeSpec, sha256};
 
 pub(super) const VERSION: u32 = 1;

@@ -24,8 +24,8 @@ use pool::{Pool, Volume};
 use super::loop_device::LoopDevice;
 use super::{device, on_thread, unmet};
 use crate::base::config::Config;
+use crate::base::files::create_private;
 use crate::volumes::VolumeError;
-use crate::volumes::kubelet_dir::create_private;
 use crate::volumes::plugin::{Call, Plugin, Published, Staged, Statistics, VolumeSpec};
 
 /// Any user of a pod may write to a new volume, as with k3s' default class.

@@ -116,58 +116,42 @@ pub(crate) fn control(kind: u16, flags: u8, body: &[u8]) -> Result<Control<'_>, 
 
 /// The accepting answer to a new stream, with its compressed headers.
 pub(crate) fn syn_reply(stream: u32, block: &[u8]) -> Bytes {
-    let mut frame = begin_control(SYN_REPLY, 4 + block.len());
-    frame.put_u32(stream);
-    frame.put_slice(block);
-    frame.freeze()
+    control_frame(SYN_REPLY, &[&stream.to_be_bytes(), block].concat())
 }
 
 /// The end of a stream at once.
 pub(crate) fn reset(stream: u32, why: Reset) -> Bytes {
-    let mut frame = begin_control(RST_STREAM, 8);
-    frame.put_u32(stream);
-    frame.put_u32(why as u32);
-    frame.freeze()
+    control_frame(RST_STREAM, [stream, why as u32].map(u32::to_be_bytes).as_flattened())
 }
 
 /// The answer to a ping.
 pub(crate) fn ping(id: u32) -> Bytes {
-    let mut frame = begin_control(PING, 4);
-    frame.put_u32(id);
-    frame.freeze()
+    control_frame(PING, &id.to_be_bytes())
 }
 
 /// No stream after `last` was or will be served.
 pub(crate) fn go_away(last: u32) -> Bytes {
-    let mut frame = begin_control(GOAWAY, 8);
-    frame.put_u32(last);
-    frame.put_u32(0);
-    frame.freeze()
+    control_frame(GOAWAY, [last, 0].map(u32::to_be_bytes).as_flattened())
 }
 
 /// Bytes of a stream; at most what 24 bits can count.
 pub(crate) fn data(stream: u32, fin: bool, bytes: &[u8]) -> Bytes {
-    let mut frame = BytesMut::with_capacity(HEADER + bytes.len());
-    frame.put_u32(stream);
-    frame.put_u8(if fin { FIN } else { 0 });
-    put_length(&mut frame, bytes.len());
-    frame.put_slice(bytes);
+    frame(stream, if fin { FIN } else { 0 }, bytes)
+}
+
+fn control_frame(kind: u16, body: &[u8]) -> Bytes {
+    frame((u32::from(0x8000 | VERSION) << 16) | u32::from(kind), 0, body)
+}
+
+/// `first` is the stream of a data frame, or the version and the kind of a control frame.
+fn frame(first: u32, flags: u8, body: &[u8]) -> Bytes {
+    assert!(body.len() < 1 << 24, "frames are made from buffers that are far smaller");
+    let mut frame = BytesMut::with_capacity(HEADER + body.len());
+    frame.put_u32(first);
+    frame.put_u8(flags);
+    frame.put_uint(body.len() as u64, 3);
+    frame.put_slice(body);
     frame.freeze()
-}
-
-fn begin_control(kind: u16, length: usize) -> BytesMut {
-    let mut frame = BytesMut::with_capacity(HEADER + length);
-    frame.put_u16(0x8000 | VERSION);
-    frame.put_u16(kind);
-    frame.put_u8(0);
-    put_length(&mut frame, length);
-    frame
-}
-
-fn put_length(frame: &mut BytesMut, length: usize) {
-    assert!(length < 1 << 24, "frames are made from buffers that are far smaller");
-    let [.., l2, l1, l0] = length.to_be_bytes();
-    frame.put_slice(&[l2, l1, l0]);
 }
 
 #[cfg(test)]

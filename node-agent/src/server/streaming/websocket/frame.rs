@@ -10,36 +10,18 @@ pub(crate) const HEADER_MAX: usize = 14;
 /// What a frame is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    Continuation,
-    Text,
-    Binary,
-    Close,
-    Ping,
-    Pong,
+    Continuation = 0,
+    Text = 1,
+    Binary = 2,
+    Close = 8,
+    Ping = 9,
+    Pong = 10,
 }
 
 impl Kind {
     fn of(opcode: u8) -> Option<Self> {
-        Some(match opcode {
-            0 => Self::Continuation,
-            1 => Self::Text,
-            2 => Self::Binary,
-            8 => Self::Close,
-            9 => Self::Ping,
-            10 => Self::Pong,
-            _ => return None,
-        })
-    }
-
-    fn opcode(self) -> u8 {
-        match self {
-            Self::Continuation => 0,
-            Self::Text => 1,
-            Self::Binary => 2,
-            Self::Close => 8,
-            Self::Ping => 9,
-            Self::Pong => 10,
-        }
+        let all = [Self::Continuation, Self::Text, Self::Binary, Self::Close, Self::Ping, Self::Pong];
+        all.into_iter().find(|kind| *kind as u8 == opcode)
     }
 
     /// Control frames may come between the parts of a message.
@@ -115,7 +97,7 @@ pub(crate) fn unmask(bytes: &mut [u8], mask: [u8; 4], offset: u64) {
 pub(crate) fn frame(kind: Kind, head: &[u8], tail: &[u8]) -> Bytes {
     let length = head.len() + tail.len();
     let mut frame = BytesMut::with_capacity(10 + length);
-    frame.put_u8(0x80 | kind.opcode());
+    frame.put_u8(0x80 | kind as u8);
     match (u8::try_from(length), u16::try_from(length)) {
         (Ok(short @ ..=125), _) => frame.put_u8(short),
         (_, Ok(medium)) => {
