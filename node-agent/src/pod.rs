@@ -79,9 +79,14 @@ pub(crate) fn revision(pod: &Pod) -> u64 {
     pod.metadata.resource_version.as_ref().and_then(|version| version.parse().ok()).unwrap_or(0)
 }
 
+/// The init containers and then the regular ones, without ephemeral containers.
+pub(crate) fn all_containers(pod: &Pod) -> impl Iterator<Item = &Container> {
+    init_containers(pod).iter().chain(containers(pod))
+}
+
 /// The container of that name, regular or init.
 pub(crate) fn container<'a>(pod: &'a Pod, name: &str) -> Option<&'a Container> {
-    init_containers(pod).iter().chain(containers(pod)).find(|container| container.name == name)
+    all_containers(pod).find(|container| container.name == name)
 }
 
 /// The containers that were added to debug the pod, in the form of the others.

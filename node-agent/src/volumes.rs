@@ -31,12 +31,12 @@ pub(crate) mod trash;
 mod trust_bundle;
 mod usage;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, Volume};
+use k8s_openapi::api::core::v1::{ConfigMap, Container, Pod, Secret, Volume};
 use kube::Api;
 
 pub(crate) use devices::make as make_device;
@@ -53,6 +53,7 @@ pub(crate) use usage::{Readings, VolumeUsage};
 use crate::base::api_errors::Unavailable;
 use crate::base::checkpoint::Checkpoint;
 use crate::base::files::create_private;
+use crate::pod::all_containers;
 use crate::pod::container_logs::layout::VAR_LOG;
 use crate::pod::field_ref::Facts;
 
@@ -316,17 +317,18 @@ pub(crate) fn declared(pod: &Pod) -> &[Volume] {
 
 /// The volumes that some container mounts or uses as a device, except those of type `image`.
 pub(crate) fn in_use(pod: &Pod) -> impl Iterator<Item = &Volume> {
-    let containers = crate::pod::init_containers(pod).iter().chain(crate::pod::containers(pod));
-    let ephemeral = pod.spec.iter().flat_map(|spec| spec.ephemeral_containers.iter().flatten());
-    let lists = containers.map(|container| &container.volume_mounts);
-    let mounts = lists.chain(ephemeral.map(|container| &container.volume_mounts)).flatten().flatten();
-    let mut names: Vec<&str> = mounts.map(|mount| mount.name.as_str()).collect();
-    let containers = crate::pod::init_containers(pod).iter().chain(crate::pod::containers(pod));
-    let ephemeral = pod.spec.iter().flat_map(|spec| spec.ephemeral_containers.iter().flatten());
-    let lists = containers.map(|container| &container.volume_devices);
-    let devices = lists.chain(ephemeral.map(|container| &container.volume_devices)).flatten().flatten();
-    names.extend(devices.map(|device| device.name.as_str()));
-    declared(pod).iter().filter(move |volume| volume.image.is_none() && names.contains(&volume.name.as_str()))
+    let ephemeral = crate::pod::ephemeral_containers(pod);
+    let mut names = BTreeSet::new();
+    for container in all_containers(pod).chain(&ephemeral) {
+        names.extend(used_by(container).cloned());
+    }
+    declared(pod).iter().filter(move |volume| volume.image.is_none() && names.contains(&volume.name))
+}
+
+/// The names of the volumes that a container mounts, or uses as devices.
+pub(crate) fn used_by(container: &Container) -> impl Iterator<Item = &String> {
+    let mounts = container.volume_mounts.iter().flatten().map(|mount| &mount.name);
+    mounts.chain(container.volume_devices.iter().flatten().map(|device| &device.name))
 }
 
 /// Whether the agent writes the volume's files, so that containers may only read them.

@@ -67,8 +67,7 @@ impl Admission {
         let mut claims = self.claims.lock();
         let Some(old) = claims.get(uid(pod)) else { return Ok(()) };
         let mut deferred = self.deferred.lock();
-        let priority = pod.spec.as_ref().and_then(|spec| spec.priority).unwrap_or(0);
-        let rank = (priority, resources::qos(pod) == Qos::Guaranteed);
+        let rank = (super::priority(pod), resources::qos(pod) == Qos::Guaranteed);
         let position = deferred.iter().position(|waiting| waiting.uid == uid(pod)).unwrap_or(deferred.len());
         let new = Claim::of(pod);
 

@@ -12,7 +12,7 @@ use node_agent_runtime::runtime::{ContainerStatus, SandboxState, SandboxStatus};
 use super::restart_backoff::ran_long;
 use super::runs::{self, Run};
 use super::worker_state::{Failure, Memory};
-use super::{containers, ephemeral_containers, init_containers, is_sidecar};
+use super::{all_containers, containers, ephemeral_containers, init_containers, is_sidecar};
 
 pub(crate) use restart::{definition, is_outdated, should_restart};
 
@@ -338,7 +338,7 @@ fn wait_for_retry(view: &View, container: &Container, failure: &Failure, plan: &
 }
 
 fn forget_old_records(view: &View, plan: &mut Plan) {
-    for container in init_containers(view.pod).iter().chain(containers(view.pod)) {
+    for container in all_containers(view.pod) {
         let mut records: Vec<&ContainerStatus> = runs::records(view.sandbox, &container.name).collect();
         records.sort_by_key(|record| std::cmp::Reverse(record.attempt));
         for record in records.into_iter().skip(KEPT_RECORDS) {

@@ -125,10 +125,7 @@ impl Probes {
         };
         let stop = token.clone();
         self.tasks.spawn(FutureExt::boxed(async move {
-            tokio::select! {
-                () = probe.run(startup) => {}
-                () = stop.cancelled() => {}
-            }
+            stop.run_until_cancelled(probe.run(startup)).await;
         }));
         self.running.insert(id.to_owned(), token.drop_guard());
         Some(state)

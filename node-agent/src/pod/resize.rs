@@ -9,7 +9,7 @@ use apimachinery::collect::CollectMap as _;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 
 use super::resources::inherited_limit;
-use super::{Rejection, containers, init_containers, runs};
+use super::{Rejection, all_containers, runs};
 
 /// The resources of a pod's containers, and those of the pod as a whole.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -23,7 +23,7 @@ impl Sizes {
     pub(crate) fn wanted(pod: &Pod) -> Self {
         let of = |container: &Container| (container.name.clone(), container.resources.clone().unwrap_or_default());
         Self {
-            containers: init_containers(pod).iter().chain(containers(pod)).map(of).collect_map(),
+            containers: all_containers(pod).map(of).collect_map(),
             pod: pod.spec.as_ref().and_then(|spec| spec.resources.clone()),
         }
     }
@@ -108,6 +108,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::pod::containers;
     use crate::pod::fixture::pod;
 
     #[test]

@@ -10,6 +10,8 @@ use k8s_openapi::api::core::v1::{Container, ContainerExtendedResourceRequest, Po
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 use node_agent_runtime::runtime::{QosClass, Resources};
 
+use super::all_containers;
+
 type Amounts = BTreeMap<String, Text>;
 
 /// A named amount of a list; one that does not parse counts as absent, since validation has refused it before.
@@ -25,12 +27,9 @@ fn units(quantity: Quantity) -> u64 {
     u64::try_from(quantity.value()).unwrap_or(0)
 }
 
-/// The containers whose resources count: regular and init ones.
-fn all_containers(pod: &Pod) -> impl Iterator<Item = &Container> {
-    let spec = pod.spec.as_ref();
-    let containers = spec.map_or(&[][..], |spec| &spec.containers);
-    let init = spec.and_then(|spec| spec.init_containers.as_deref()).unwrap_or_default();
-    containers.iter().chain(init)
+/// `spec.resources`.
+fn of_spec(pod: &Pod) -> Option<&ResourceRequirements> {
+    pod.spec.as_ref()?.resources.as_ref()
 }
 
 /// An amount of the resource `name`: CPU in thousandths of a core, memory in bytes.
@@ -50,7 +49,7 @@ fn request(resources: Option<&ResourceRequirements>, name: &str) -> Option<u64> 
 
 /// `spec.resources`, if it says anything about CPU or memory.
 fn pod_level(pod: &Pod) -> Option<&ResourceRequirements> {
-    let own = pod.spec.as_ref()?.resources.as_ref();
+    let own = of_spec(pod);
     own.filter(|_| ["cpu", "memory"].iter().any(|name| request(own, name).is_some()))
 }
 
@@ -69,7 +68,7 @@ fn pod_request(pod: &Pod, name: &str) -> u64 {
 
 /// The pod's class, by upstream's rules over cpu and memory.
 pub(crate) fn qos(pod: &Pod) -> Qos {
-    let own = pod.spec.as_ref().and_then(|spec| spec.resources.as_ref());
+    let own = of_spec(pod);
     let containers = all_containers(pod).map(|container| container.resources.as_ref());
     facts::qos(own, containers, |resources, name| Stated {
         request: resources.and_then(|resources| amount(resources.requests.as_ref(), name)),
@@ -93,21 +92,22 @@ fn page_size(name: &str) -> Option<u64> {
 
 /// Bytes by page size, for the sizes that the pod or one of its containers names and that `amount_of` has some of.
 fn huge_pages(pod: &Pod, amount_of: impl Fn(&str) -> Option<u64>) -> BTreeMap<u64, u64> {
-    let own = pod.spec.as_ref().and_then(|spec| spec.resources.as_ref());
-    let lists = all_containers(pod).filter_map(|container| container.resources.as_ref()).chain(own);
+    let own = of_spec(pod);
+    let containers = super::containers(pod).iter().chain(super::init_containers(pod));
+    let lists = containers.filter_map(|container| container.resources.as_ref()).chain(own);
     let names = lists.flat_map(|list| list.limits.iter().flat_map(BTreeMap::keys));
     names.filter_map(|name| Some((page_size(name)?, amount_of(name).filter(|bytes| *bytes > 0)?))).collect_map()
 }
 
 /// The huge pages that a container may use; without a limit of its own it has the pod's.
 pub(crate) fn huge_pages_of_container(pod: &Pod, container: &Container) -> BTreeMap<u64, u64> {
-    let of_pod = pod.spec.as_ref().and_then(|spec| spec.resources.as_ref());
+    let of_pod = of_spec(pod);
     huge_pages(pod, |name| limit(container.resources.as_ref(), name).or_else(|| limit(of_pod, name)))
 }
 
 /// The huge pages that the pod as a whole may use.
 pub(crate) fn huge_pages_of_pod(pod: &Pod) -> BTreeMap<u64, u64> {
-    let own = pod.spec.as_ref().and_then(|spec| spec.resources.as_ref());
+    let own = of_spec(pod);
     huge_pages(pod, |name| limit(own, name).or_else(|| Some(containers_request(pod, name))))
 }
 

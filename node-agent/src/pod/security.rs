@@ -6,7 +6,7 @@ use apimachinery::facts::security::{APP_ARMOR_PREFIX, Profile};
 use k8s_openapi::api::core::v1::{Container, Pod, SELinuxOptions, SeccompProfile, SecurityContext};
 use node_agent_runtime::runtime::{AppArmor, ContainerStatus, Runtime, Seccomp, Security, apparmor};
 
-use super::{ConfigError, Rejection};
+use super::{ConfigError, Rejection, all_containers};
 
 /// The label of a container's record that holds the name of its stop signal.
 pub(crate) const STOP_SIGNAL_LABEL: &str = "kontiki.io/stop-signal";
@@ -22,7 +22,7 @@ pub(crate) fn rejection(runtime: &Runtime, pod: &Pod) -> Option<Rejection> {
         let message = "hostUsers: false needs user namespaces: raise the node's sysctl user.max_user_namespaces";
         return Some(Rejection::new("UserNamespacesNotSupported", message));
     }
-    let mut containers = super::init_containers(pod).iter().chain(super::containers(pod));
+    let mut containers = all_containers(pod);
     containers.find_map(|container| container_rejection(pod, container))
 }
 

@@ -4,14 +4,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use client::EventRecorder;
-use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::core::v1::{Node, Pod};
 use linux::capacity::Amounts;
 use node_agent_network::cni::Cni;
 use node_agent_network::network::PodNetwork;
 use node_agent_network::network_policy::NetworkPolicies;
 use node_agent_network::services::Services;
 use node_agent_runtime::image::Images;
-use node_agent_runtime::runtime::Runtime;
+use node_agent_runtime::runtime::{Runtime, SandboxState};
 use tokio::sync::{Notify, watch};
 
 use crate::base::checkpoint::Checkpoint;
@@ -25,6 +25,7 @@ use crate::pod::field_ref::Facts;
 use crate::pod::host_files::ClusterDns;
 use crate::pod::resources::amount;
 use crate::pod::table::PodTable;
+use crate::pod::{is_host_network, uid};
 use crate::pod_workers::static_pods::StaticPods;
 use crate::volumes::{VolumeManager, Volumes};
 
@@ -57,7 +58,11 @@ pub(crate) struct Context {
 
 impl Context {
     /// What pods may learn through the downward API.
-    pub(crate) fn facts(&self, pod_ips: &[IpAddr]) -> Facts {
+    pub(crate) fn facts(&self, pod: &Pod) -> Facts {
+        let pod_ips = match is_host_network(pod) {
+            true => self.network.node_addresses(),
+            false => self.network.addresses(uid(pod)).unwrap_or_default(),
+        };
         let node = self.node.borrow();
         let allocatable = node.as_ref().and_then(|node| node.status.as_ref()?.allocatable.as_ref());
         Facts {
@@ -67,6 +72,19 @@ impl Context {
             node_memory: amount(allocatable, "memory").map_or(self.amounts.memory, |memory| memory.value()),
             node_storage: amount(allocatable, "ephemeral-storage").map_or(0, |storage| storage.value()),
         }
+        .within(pod)
+    }
+
+    /// Where probes and hooks reach a pod.
+    pub(crate) fn address(&self, pod: &Pod) -> Option<IpAddr> {
+        match is_host_network(pod) {
+            true => Some(self.config.node_ip),
+            false => self.network.addresses(uid(pod))?.first().copied(),
+        }
+    }
+
+    pub(crate) fn has_ready_sandbox(&self, uid: &str) -> bool {
+        self.runtime.pod(uid).is_some_and(|sandbox| sandbox.state == SandboxState::Ready)
     }
 
     /// How pods find names: by the Service for it, wherever that leads.

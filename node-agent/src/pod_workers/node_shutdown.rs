@@ -18,9 +18,7 @@ use super::context::Context;
 use crate::pod::api::PodApi;
 use crate::pod::events::PodEvents;
 use crate::pod::lifecycle::{self, GRACE_MIN, Place};
-use crate::pod::{
-    container, containers, grace_seconds, init_containers, is_critical, is_host_network, priority, status, stop_rank,
-};
+use crate::pod::{all_containers, container, containers, grace_seconds, is_critical, priority, status, stop_rank};
 use crate::volumes::{declared, is_managed};
 
 /// The only master may be shutting down too.
@@ -79,7 +77,7 @@ fn stage(pod: &Pod, is_user: bool, lowest_user: Option<i32>) -> Stage {
 }
 
 fn is_privileged(pod: &Pod) -> bool {
-    let mut all = init_containers(pod).iter().chain(containers(pod));
+    let mut all = all_containers(pod);
     all.any(|container| container.security_context.as_ref().is_some_and(|it| it.privileged == Some(true)))
 }
 
@@ -199,10 +197,7 @@ impl Termination<'_> {
         let events = PodEvents::new(self.context.recorder.clone(), self.pod);
         events.tell_of(&record.name, "Killing", format!("Stopping container {}: {MESSAGE}", record.name));
         let Some(hook) = lifecycle::pre_stop(container) else { return };
-        let address = match is_host_network(self.pod) {
-            true => Some(self.context.config.node_ip),
-            false => self.context.network.addresses(self.uid).and_then(|all| all.first().copied()),
-        };
+        let address = self.context.address(self.pod);
         let place = Place::new(&self.context.runtime, self.pod, container, &record.id, address);
         if let Err(why) = place.run(hook, self.remaining()).await {
             tracing::warn!(why, pod = self.uid, container = record.name, "a preStop hook failed");

@@ -18,13 +18,12 @@ mod stop;
 mod volumes;
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
-use node_agent_runtime::runtime::{ContainerState, ContainerStatus, SandboxState, SandboxStatus};
+use node_agent_runtime::runtime::{ContainerState, ContainerStatus, SandboxStatus};
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -38,7 +37,7 @@ use crate::pod::probes::{self, Kind, News, Probes, Programs};
 use crate::pod::status::{self, PodAddresses};
 use crate::pod::table::Eviction;
 use crate::pod::worker_state::{Failure, Memory, ProbeState, Stop};
-use crate::pod::{is_host_network, runs};
+use crate::pod::{all_containers, runs};
 pub(super) use admission::was_admitted;
 use fence::{FenceMemory, Permit};
 use report::{Reported, Reporter};
@@ -357,7 +356,7 @@ impl Worker {
             crate::pod::any_container(pod, name).is_some_and(|it| it.image.as_ref() == Some(&pull.reference))
         });
         // The back-offs of a container are those of its image.
-        for container in crate::pod::init_containers(pod).iter().chain(crate::pod::containers(pod)) {
+        for container in all_containers(pod) {
             if self.memory.images.get(&container.name).is_some_and(|tried| Some(tried) != container.image.as_ref()) {
                 self.memory.images.remove(&container.name);
                 self.memory.failures.remove(&container.name);
@@ -399,7 +398,7 @@ impl Worker {
         self.memory.stops.retain(|id, _| ids.contains(&id.as_str()));
         self.memory.hooked.retain(|id| ids.contains(&id.as_str()));
         self.turns.retain(|id, _| ids.contains(&id.as_str()));
-        let address = self.address(pod);
+        let address = self.context.address(pod);
         for record in running {
             let Some(container) = crate::pod::container(pod, &record.name) else { continue };
             let ContainerState::Running { started_at, .. } = record.state else { continue };
@@ -492,14 +491,6 @@ impl Worker {
         acted
     }
 
-    /// Where the pod is reached.
-    fn address(&self, pod: &Pod) -> Option<IpAddr> {
-        match is_host_network(pod) {
-            true => Some(self.context.config.node_ip),
-            false => self.context.network.addresses(&self.uid).and_then(|all| all.first().copied()),
-        }
-    }
-
     async fn remove_container(&mut self, id: &str) -> bool {
         let before = self.memory.failed_starts.len();
         self.memory.failed_starts.retain(|failed| failed.id != id);
@@ -540,7 +531,7 @@ impl Worker {
     async fn refresh(&mut self) {
         self.refresh_at = Instant::now() + REFRESH;
         let pod = self.memory.resize.granted.applied_to(&self.desired.borrow().pod);
-        let is_up = self.context.runtime.pod(&self.uid).is_some_and(|sandbox| sandbox.state == SandboxState::Ready);
+        let is_up = self.context.has_ready_sandbox(&self.uid);
         if self.context.contact.is_lost() {
             self.record.is_outdated = true;
         } else if is_up && self.memory.stopping_since.is_none() {

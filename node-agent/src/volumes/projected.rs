@@ -85,8 +85,8 @@ fn token_access(pod: &Pod, volume: Access, user: Option<i64>) -> Access {
 
 /// The `runAsUser` that all containers share.
 fn common_user(pod: &Pod, of_pod: Option<i64>) -> Option<i64> {
-    let all = crate::pod::containers(pod).iter().chain(crate::pod::init_containers(pod));
-    let mut users = all.map(|c| c.security_context.as_ref().and_then(|c| c.run_as_user).or(of_pod));
+    let mut users =
+        crate::pod::all_containers(pod).map(|c| c.security_context.as_ref().and_then(|c| c.run_as_user).or(of_pod));
     let first = users.next()??;
     users.all(|user| user == Some(first)).then_some(first)
 }

@@ -9,7 +9,7 @@ use node_agent_runtime::runtime::ContainerStatus;
 use super::{Action, Plan, View, stop};
 use crate::pod::resize::{restarting_amounts, restarting_pod_limits};
 use crate::pod::runs::{self, Run};
-use crate::pod::{containers, init_containers, is_sidecar};
+use crate::pod::{all_containers, init_containers, is_sidecar};
 
 /// Labels of a container's record: the parts of its definition that can change only by a restart.
 const IMAGE: &str = "kontiki.io/image";
@@ -100,7 +100,7 @@ pub(super) fn replace(view: &View, container: &Container, record: &ContainerStat
 /// Carries out the action `RestartAllContainers`: everything is killed, then the pod begins again with its init
 /// containers, in the same sandbox. Returns whether that is under way.
 pub(super) fn all(view: &View, plan: &mut Plan) -> bool {
-    let all = || init_containers(view.pod).iter().chain(containers(view.pod));
+    let all = || all_containers(view.pod);
     let asks = |container: &Container| match runs::in_sandbox(view.sandbox, &container.name) {
         Run::Ended { code, .. } => rule(container, code).is_some_and(|rule| rule.action == RESTART_ALL),
         Run::Never | Run::Created(_) | Run::Running(_) => false,

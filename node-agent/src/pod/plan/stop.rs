@@ -5,7 +5,7 @@
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Probe;
-use node_agent_runtime::runtime::{ContainerState, ContainerStatus};
+use node_agent_runtime::runtime::ContainerStatus;
 
 use super::{Action, Plan, View};
 use crate::pod::lifecycle::{GRACE_MIN, pre_stop};
@@ -29,7 +29,7 @@ pub(super) fn plan(view: &View) -> Plan {
 
 /// Stops the containers that run; returns whether there are any.
 pub(super) fn containers(view: &View, plan: &mut Plan) -> bool {
-    let alive = view.sandbox.into_iter().flat_map(|sandbox| &sandbox.containers).filter(|record| is_alive(record));
+    let alive = view.sandbox.into_iter().flat_map(|sandbox| &sandbox.containers).filter(|record| record.is_running());
     let alive: Vec<(usize, &ContainerStatus)> =
         alive.map(|record| (stop_rank(view.pod, &record.name), record)).collect();
     let Some(turn) = alive.iter().map(|(rank, _)| *rank).max() else { return false };
@@ -103,13 +103,6 @@ fn has_hook(view: &View, name: &str) -> bool {
 /// Grace periods come from users and may be beyond the end of time.
 fn later(time: Timestamp, duration: SignedDuration) -> Timestamp {
     time.checked_add(duration).unwrap_or(Timestamp::MAX)
-}
-
-fn is_alive(record: &ContainerStatus) -> bool {
-    match record.state {
-        ContainerState::Running { .. } => true,
-        ContainerState::Created | ContainerState::Exited(_) => false,
-    }
 }
 
 /// How long the pod may take to stop. A pod that has vanished from the API still gets a second.

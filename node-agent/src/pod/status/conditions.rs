@@ -29,6 +29,7 @@ pub(super) fn is_own(condition: &PodCondition) -> bool {
 }
 
 /// A condition's truth, with reason and message when it is false.
+#[derive(Clone)]
 struct Verdict {
     kind: &'static str,
     holds: bool,
@@ -172,8 +173,7 @@ fn containers_ready(view: &View, statuses: &Statuses, phase: &str) -> Verdict {
 
 fn ready(view: &View, containers: &Verdict, phase: &str) -> Verdict {
     if !containers.holds {
-        let Verdict { holds, reason, message, .. } = containers;
-        return Verdict { kind: "Ready", holds: *holds, reason: reason.clone(), message: message.clone() };
+        return Verdict { kind: "Ready", ..containers.clone() };
     }
     let gates = view.pod.spec.as_ref().and_then(|spec| spec.readiness_gates.as_deref()).unwrap_or_default();
     let known = view.previous.conditions.as_deref().unwrap_or_default();

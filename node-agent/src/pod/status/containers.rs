@@ -38,7 +38,7 @@ fn status(view: &View, plan: &Plan, container: &Container, role: Role) -> Status
         image: container.image.clone().unwrap_or_default(),
         ..Status::default()
     });
-    let latest = runs::records(view.sandbox, name).max_by_key(|record| record.attempt);
+    let latest = runs::last(view.sandbox, name);
     status.restart_count = i32::try_from(runs::restart_count(view.sandbox, view.previous, name)).unwrap_or(i32::MAX);
     status.ready = false;
     status.started = (role != Role::Ephemeral).then_some(false);

@@ -5,14 +5,13 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, PodStatus, Secret};
 use k8s_openapi::api::node::v1::RuntimeClass;
 use kube::Api;
-use node_agent_runtime::runtime::SandboxState;
 use serde::de::IgnoredAny;
 use tokio::time::Instant;
 
 use super::report::Reported;
 use super::{Desired, Worker};
 use crate::base::runtime_handlers::Handler;
-use crate::pod::{Rejection, admission, containers, init_containers, namespace, status};
+use crate::pod::{Rejection, admission, all_containers, namespace, status};
 use crate::pod_workers::Context;
 use crate::volumes;
 
@@ -46,7 +45,7 @@ pub(super) struct Record {
 /// Reads what an earlier agent has recorded. Returns the status to go on from, if that is newer than the API's.
 pub(super) async fn open(context: &Context, desired: &Desired) -> (Record, Option<PodStatus>) {
     let (pod, uid) = (&*desired.pod, crate::pod::uid(&desired.pod));
-    let runs = context.runtime.pod(uid).is_some_and(|sandbox| sandbox.state == SandboxState::Ready);
+    let runs = context.has_ready_sandbox(uid);
     if !context.checkpoint.had_pod(uid) {
         return (Record { references_at: runs.then(Instant::now), ..Record::default() }, None);
     }
@@ -153,7 +152,7 @@ impl Worker {
             return;
         }
         self.record.references_at = Some(next);
-        for container in init_containers(pod).iter().chain(containers(pod)) {
+        for container in all_containers(pod) {
             self.sources(pod, container).await.ok();
         }
         self.pull_secrets(pod).await;

@@ -105,7 +105,7 @@ impl Worker {
     }
 
     /// The work is boxed by its callers, so that a pod without devices does not carry room for it.
-    async fn unless_stopping<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
+    pub(super) async fn unless_stopping<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         let mut desired = self.desired.clone();
         let is_stopping = async { desired.wait_for(Desired::is_stopping).await.is_ok() };
         tokio::select! {

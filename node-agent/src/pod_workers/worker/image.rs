@@ -240,8 +240,7 @@ impl Worker {
     ) -> Result<Vec<Mount>, Failure> {
         let (name, mut mounts) = (&container.name, Vec::new());
         for mount in container.volume_mounts.iter().flatten() {
-            let mut all = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-            let volume = all.find(|volume| volume.name == mount.name);
+            let volume = crate::volumes::declared(pod).iter().find(|volume| volume.name == mount.name);
             let Some(source) = volume.and_then(|volume| volume.image.as_ref()) else { continue };
             let tree = self.image_volume(pod, name, &mount.name, source).await?;
             let source = mounted_part(&tree, mount, &spec.env)

@@ -16,7 +16,7 @@ use super::sandbox::chain;
 use crate::base::metrics::runtime_operation;
 use crate::base::runtime_handlers::Handler;
 use crate::devices::Additions;
-use crate::pod::{ConfigError, containers, init_containers, is_host_network, name, namespace, resources, security};
+use crate::pod::{ConfigError, all_containers, is_host_network, name, namespace, resources, security};
 use crate::volumes::mount_target;
 
 /// What is added to a [`ContainerSpec`] when its container starts.
@@ -42,11 +42,6 @@ impl Worker {
             self.detach_network(pod).await?;
         }
         context.runtime.create_user_namespace(&self.uid, &netns).await.map(drop).map_err(|error| chain(&error))
-    }
-
-    /// Runs after the pod's sandbox and network are gone.
-    pub(super) async fn release_isolation(&mut self) -> Result<(), String> {
-        self.context.runtime.release_user_namespace(&self.uid).map_err(|error| chain(&error))
     }
 
     pub(super) async fn run_sandbox(
@@ -187,7 +182,7 @@ impl Worker {
 
     /// Brings the cgroups of the pod and of its running containers to the resources of `pod`.
     pub(super) async fn apply_resources(&mut self, pod: &Pod) -> Result<(), String> {
-        let containers = (init_containers(pod).iter().chain(containers(pod)))
+        let containers = all_containers(pod)
             .map(|container| (container.name.clone(), self.container_resources(pod, container)))
             .collect_map();
         match self.context.runtime.resize_pod(&self.uid, &self.pod_resources(pod), &containers).await {

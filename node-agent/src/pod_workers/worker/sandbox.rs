@@ -8,7 +8,6 @@ use crate::base::runtime_handlers::Handler;
 use crate::node::status::plugins;
 use crate::pod::admission::fields;
 use crate::pod::is_host_network;
-use crate::pod::worker_state::Failure;
 
 /// Between two tries to make a sandbox or mount a volume.
 const RETRY: SignedDuration = SignedDuration::from_secs(2);
@@ -27,12 +26,10 @@ impl Worker {
         if !is_host_network(pod)
             && let Err(why) = self.context.cni.status().await
         {
-            let (reason, message) =
-                ("NetworkNotReady".to_owned(), format!("network is not ready: {}", plugins::message(&why)));
-            self.events.warn(&reason, message.clone());
-            let now = self.clock.now();
-            self.memory.sandbox_failure =
-                Some(Failure { reason, message, waiting: None, at: now, retry_at: now + RETRY });
+            let reason = "NetworkNotReady";
+            let message = format!("network is not ready: {}", plugins::message(&why));
+            self.events.warn(reason, message.clone());
+            self.memory.sandbox_failure = Some(self.retry(reason, message, RETRY));
             return;
         }
         // The wait for the network was no attempt, so the warnings of the first one are still due.
@@ -61,11 +58,10 @@ impl Worker {
                 (message, if is_costly { RETRY_REFUSED } else { RETRY })
             }),
         };
-        let now = self.clock.now();
         self.memory.sandbox_failure = result.err().map(|(message, pause)| {
-            let reason = "FailedCreatePodSandBox".to_owned();
-            self.events.warn(&reason, format!("Failed to create pod sandbox: {message}"));
-            Failure { reason, message, waiting: None, at: now, retry_at: now + pause }
+            let reason = "FailedCreatePodSandBox";
+            self.events.warn(reason, format!("Failed to create pod sandbox: {message}"));
+            self.retry(reason, message, pause)
         });
     }
 
@@ -114,7 +110,7 @@ impl Worker {
         let pod_dir = context.config.pod_dir(&self.uid);
         let volumes = context.volumes.tear_down(&self.uid, &pod_dir).await;
         self.detach_network(pod).await?;
-        self.release_isolation().await?;
+        context.runtime.release_user_namespace(&self.uid).map_err(|error| chain(&error))?;
         let is_released = context.volume_manager.release(&self.uid, &self.events).await;
         self.release_devices().await?;
         volumes.map_err(|error| chain(&error))?;

@@ -18,7 +18,7 @@ use crate::pod::environment::{self, Budget, Sources};
 use crate::pod::lifecycle;
 use crate::pod::runs::{self, Run};
 use crate::pod::worker_state::Failure;
-use crate::pod::{ConfigError, is_host_network, plan, security, service_environment};
+use crate::pod::{ConfigError, all_containers, plan, security, service_environment};
 
 const DEFAULT_TERMINATION_LOG: &str = "/dev/termination-log";
 /// The kubelet's limits on termination messages, in bytes: of one container, of all in a pod, of one taken from the log.
@@ -53,9 +53,7 @@ impl Worker {
         // An ephemeral container comes after the pod was checked and its volumes were set up.
         if crate::pod::container(pod, name).is_none() {
             if let Some(refusal) = fields::check(pod).refusal() {
-                self.events.warn_of(name, "Failed", format!("Error: {}", refusal.message));
-                let failure = self.retry(&refusal.reason, refusal.message, CONFIG_RETRY);
-                return self.fail_start(name, failure);
+                return self.refuse_start(name, &refusal.reason, refusal.message);
             }
             self.set_up_volumes(pod).await;
         } else if crate::volumes::in_use(pod).any(|volume| self.is_wiped(volume)) {
@@ -63,10 +61,7 @@ impl Worker {
         }
         let image = match self.image(pod, &container).await {
             Some(Ok(image)) => image,
-            Some(Err(failure)) => {
-                self.fail_start(name, failure);
-                return;
-            }
+            Some(Err(failure)) => return self.fail_start(name, failure),
             // A later round comes back to the pull, unless the pod is to stop.
             None => return,
         };
@@ -74,10 +69,7 @@ impl Worker {
             Ok(made) => made,
             Err(error) => {
                 self.suspect_node();
-                self.events.warn_of(name, "Failed", format!("Error: {error}"));
-                let failure = self.retry("CreateContainerConfigError", error.to_string(), CONFIG_RETRY);
-                self.fail_start(name, failure);
-                return;
+                return self.refuse_start(name, "CreateContainerConfigError", error.0);
             }
         };
         match self.image_mounts(pod, &container, &spec).await {
@@ -89,11 +81,7 @@ impl Worker {
         }
         let isolation = match self.container_isolation(pod, &container, &mut spec).await {
             Ok(isolation) => isolation,
-            Err(error) => {
-                self.events.warn_of(name, "Failed", format!("Error: {error}"));
-                let failure = self.retry("CreateContainerError", error.to_string(), CONFIG_RETRY);
-                return self.fail_start(name, failure);
-            }
+            Err(error) => return self.refuse_start(name, "CreateContainerError", error.0),
         };
         self.count_restart(name, attempt);
         self.place_logs(pod).await;
@@ -117,7 +105,7 @@ impl Worker {
     /// Runs the hook after the start, which the pod's other containers wait for. When it fails, the container is stopped.
     async fn post_start(&mut self, pod: &Pod, container: &Container, id: &str) {
         let Some(hook) = lifecycle::post_start(container) else { return };
-        let place = lifecycle::Place::new(&self.context.runtime, pod, container, id, self.address(pod));
+        let place = lifecycle::Place::new(&self.context.runtime, pod, container, id, self.context.address(pod));
         let mut desired = self.desired.clone();
         let stop = desired.wait_for(super::Desired::is_stopping);
         let result = tokio::select! {
@@ -128,7 +116,7 @@ impl Worker {
             let name = &container.name;
             self.events.warn_of(name, "FailedPostStartHook", format!("PostStartHook failed: {why}"));
             self.events.tell_of(name, "Killing", "FailedPostStartHook".to_owned());
-            let grace = pod.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds).unwrap_or(30);
+            let grace = crate::pod::grace_seconds(pod);
             self.terminate(pod, name, id.to_owned(), Duration::from_secs(u64::try_from(grace).unwrap_or(1)));
         }
     }
@@ -136,6 +124,13 @@ impl Worker {
     pub(super) fn retry(&self, reason: &str, message: String, delay: SignedDuration) -> Failure {
         let now = self.clock.now();
         Failure { reason: reason.to_owned(), message, waiting: None, at: now, retry_at: now + delay }
+    }
+
+    /// Reports that a container cannot start as it is configured, and has it tried again.
+    fn refuse_start(&mut self, name: &str, reason: &str, message: String) {
+        self.events.warn_of(name, "Failed", format!("Error: {message}"));
+        let failure = self.retry(reason, message, CONFIG_RETRY);
+        self.fail_start(name, failure);
     }
 
     /// A restart makes the next one wait longer.
@@ -197,14 +192,10 @@ impl Worker {
         attempt: u32,
         image: Arc<Image>,
     ) -> Result<ContainerSpec, ConfigError> {
-        let mut addresses = self.context.network.addresses(&self.uid).unwrap_or_default();
-        if is_host_network(pod) {
-            addresses = self.context.network.node_addresses();
-        }
-        let facts = self.context.facts(&addresses).within(pod);
+        let facts = self.context.facts(pod);
         let sources = self.sources(pod, container).await?;
         let services = service_environment::variables(pod, &self.context.services.all_for_pods());
-        let mut budget = Budget::of_process(crate::pod::init_containers(pod).len() + crate::pod::containers(pod).len());
+        let mut budget = Budget::of_process(all_containers(pod).count());
         let environment = environment::variables(pod, container, &sources, &services, &facts, &mut budget)?;
         let variables = Vec::from_iter(environment.text);
         let mut mounts = self.volume_mounts(pod, container, &variables).await?;
@@ -274,7 +265,7 @@ impl Worker {
                 continue;
             }
             let policy = crate::pod::any_container(pod, &record.name).and_then(|c| c.termination_message_policy);
-            let count = crate::pod::init_containers(pod).len() + crate::pod::containers(pod).len();
+            let count = all_containers(pod).count();
             let limit = MESSAGE_MAX.min(MESSAGES_MAX / count.max(1));
             let falls_back = policy.as_deref() == Some("FallbackToLogsOnError") && exit.code != 0;
             let path = self.message_path(&record.name, record.attempt);

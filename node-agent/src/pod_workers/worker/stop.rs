@@ -37,7 +37,7 @@ impl Worker {
     fn pre_stop(&self, pod: &Pod, name: &str, id: &str) -> Option<lifecycle::Place> {
         let container = crate::pod::container(pod, name)?;
         lifecycle::pre_stop(container)?;
-        Some(lifecycle::Place::new(&self.context.runtime, pod, container, id, self.address(pod)))
+        Some(lifecycle::Place::new(&self.context.runtime, pod, container, id, self.context.address(pod)))
     }
 
     /// Stops a container beside the worker, which hears of its end like of any other. What its hook and the wait for its turn

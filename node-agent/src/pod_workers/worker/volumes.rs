@@ -5,11 +5,11 @@ use std::os::fd::OwnedFd;
 
 use futures_util::future::join_all;
 use k8s_openapi::api::core::v1::{Container, Pod, Volume};
-use node_agent_runtime::runtime::{BlockDevice, Mount, SandboxState};
+use node_agent_runtime::runtime::{BlockDevice, Mount};
 
+use super::Worker;
 use super::sandbox::chain;
-use super::{Desired, Worker};
-use crate::pod::{ConfigError, is_host_network};
+use crate::pod::ConfigError;
 use crate::volumes::{self, Directories, Ready, VolumeError, container_mounts, mount_target};
 
 /// So many volumes of a pod are fetched and held in memory at a time.
@@ -76,7 +76,7 @@ impl Worker {
             context.checkpoint.put(&self.uid, &entry, &ready);
             return Some(ready);
         }
-        let runs = context.runtime.pod(&self.uid).is_some_and(|sandbox| sandbox.state == SandboxState::Ready);
+        let runs = context.has_ready_sandbox(&self.uid);
         if runs && context.contact.is_lost() { context.checkpoint.get(&self.uid, &entry).await } else { None }
     }
 
@@ -97,11 +97,7 @@ impl Worker {
     async fn set_up_each(&mut self, pod: &Pod, due: Vec<&Volume>) -> bool {
         let (managed, due): (Vec<&Volume>, Vec<&Volume>) = due.into_iter().partition(|it| volumes::is_managed(it));
         let mut all_ready = self.take_managed(pod, managed).await;
-        let addresses = match is_host_network(pod) {
-            true => self.context.network.node_addresses(),
-            false => self.context.network.addresses(&self.uid).unwrap_or_default(),
-        };
-        let facts = self.context.facts(&addresses).within(pod);
+        let facts = self.context.facts(pod);
         let pod_dir = self.context.config.pod_dir(&self.uid);
         let mut results = Vec::new();
         for some in due.chunks(AT_ONCE) {
@@ -146,10 +142,7 @@ impl Worker {
         container: &Container,
         variables: &[(String, String)],
     ) -> Result<Vec<Mount>, ConfigError> {
-        let is_mounted = |name: &String| {
-            container.volume_mounts.iter().flatten().any(|mount| mount.name == *name)
-                || container.volume_devices.iter().flatten().any(|device| device.name == *name)
-        };
+        let is_mounted = |name: &String| volumes::used_by(container).any(|used| used == name);
         let known = &self.volumes.directories;
         let missing =
             volumes::in_use(pod).filter(|volume| is_mounted(&volume.name) && !known.contains_key(&volume.name));
@@ -170,12 +163,9 @@ impl Worker {
             let (pod, directories, variables) = (pod.clone(), self.volumes.directories.clone(), variables.to_vec());
             let work =
                 tokio::task::spawn_blocking(move || container_mounts(&pod, &container, &directories, &variables));
-            let mut desired = self.desired.clone();
-            let is_stopping = async { desired.wait_for(Desired::is_stopping).await.is_ok() };
-            tokio::select! {
-                prepared = work => prepared.map_err(|error| ConfigError(error.to_string()))??,
-                true = is_stopping => return Err(ConfigError("the pod is stopping".to_owned())),
-            }
+            let prepared =
+                self.unless_stopping(work).await.ok_or_else(|| ConfigError("the pod is stopping".to_owned()))?;
+            prepared.map_err(|error| ConfigError(error.to_string()))??
         } else {
             container_mounts(pod, &container, &self.volumes.directories, variables)?
         };

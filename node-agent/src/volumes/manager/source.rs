@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, 
 use kube::Api;
 use serde_json::{Value, json};
 
-use crate::pod::{containers, ephemeral_containers, init_containers, name, namespace, uid};
+use crate::pod::{all_containers, ephemeral_containers, name, namespace, uid};
 use crate::volumes::plugin::VolumeSpec;
 use crate::volumes::{VolumeError, is_api_data};
 
@@ -171,7 +171,7 @@ pub(super) fn unsupported(spec: &VolumeSpec) -> VolumeError {
 /// Checks that containers use the volume as its `volumeMode` says.
 pub(super) fn check_mode(pod: &Pod, volume: &Volume, spec: &VolumeSpec) -> Result<(), VolumeError> {
     let ephemeral = ephemeral_containers(pod);
-    let mut all = init_containers(pod).iter().chain(containers(pod)).chain(&ephemeral);
+    let mut all = all_containers(pod).chain(&ephemeral);
     let (is_wrong, message) = match spec.is_block() {
         true => (
             all.any(|it| it.volume_mounts.iter().flatten().any(|mount| mount.name == volume.name)),

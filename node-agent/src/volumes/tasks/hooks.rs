@@ -7,7 +7,7 @@ use kontiki_api::local_storage::DRIVER;
 use kontiki_api::volume_backup::annotation::{AFTER, BEFORE, CONTAINER};
 
 use super::Work;
-use crate::pod::{containers, name, table::Entry, uid};
+use crate::pod::{all_containers, containers, name, table::Entry, uid};
 use crate::volumes::VolumeError;
 use crate::volumes::plugins::unmet;
 
@@ -46,7 +46,7 @@ fn run(work: &Work, entry: &Entry, hook: &str) -> Result<(), VolumeError> {
     let failed = |why: &str| unmet(format!("{hook} of pod {} {why}; correct that annotation", name(pod)));
     let first = containers(pod).first().map(|container| container.name.as_str());
     let container = annotation(&pod.metadata, CONTAINER).or(first).unwrap_or_default();
-    let mut all = crate::pod::init_containers(pod).iter().chain(containers(pod));
+    let mut all = all_containers(pod);
     if !all.any(|it| it.name == container) {
         return Err(failed(&format!("cannot run, since {CONTAINER} names no container of it")));
     }
