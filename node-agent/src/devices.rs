@@ -18,7 +18,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use client::EventRecorder;
-use client::event_recorder::{Event, Severity, node_reference};
+use client::event_recorder::{Event, node_reference};
 use futures_util::FutureExt as _;
 use k8s_openapi::api::core::v1::Pod;
 use node_agent_runtime::runtime::cdi::{self, Edits};
@@ -328,8 +328,7 @@ impl Devices {
         let is_due = self.state.lock().note_problem(plugin, &message, Instant::now());
         if is_due {
             tracing::warn!("{message}");
-            let (about, reason) = (node_reference(&self.config.node_name), reason.to_owned());
-            self.recorder.record(Event { about, severity: Severity::Warning, reason, message: message.clone() });
+            self.recorder.record(Event::warning(node_reference(&self.config.node_name), reason, message.clone()));
         }
         message
     }

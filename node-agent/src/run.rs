@@ -112,7 +112,7 @@ async fn open(
         tracing::warn!(%error, "log shippers will find no logs: make /var/log writable");
     }
     let var_log = options.var_log.clone().unwrap_or_else(|| config.log_dir.clone());
-    let eviction = EvictionManager::new(&config, &options.protection).map_err(invalid_option)?;
+    let eviction = EvictionManager::new(&config).map_err(invalid_option)?;
     let admission = Admission::new(&options.allowed_unsafe_sysctls).map_err(invalid_option)?;
     let (contact, key) = (Contact::default(), options.checkpoint_key.as_deref());
     let checkpoint = Checkpoint::open(&config.dir, key, &config.node_name, contact.clone()).map_err(|error| {
@@ -180,8 +180,6 @@ async fn run_until(config: Config, shutdown: CancellationToken) -> Result<(), Ru
     let node = status::Inputs {
         config: config.clone(),
         contact: context.contact.clone(),
-        taints: options.register_with_taints.clone(),
-        external_address: options.service.external_address,
         cloud: status::Cloud::new(options, config.node_ip),
         devices: context.devices.clone(),
         eviction: context.eviction.clone(),
@@ -189,7 +187,6 @@ async fn run_until(config: Config, shutdown: CancellationToken) -> Result<(), Ru
         network: context.network.clone(),
         recorder: context.recorder.clone(),
         runtime: context.runtime.clone(),
-        oci_runtimes: options.security.oci_runtime.clone(),
     };
     let registered = CancellationToken::new();
     tasks.spawn_until_stop("contact", context.contact.clone().follow(options.service.masters_down.clone()));
@@ -218,7 +215,7 @@ async fn run_until(config: Config, shutdown: CancellationToken) -> Result<(), Ru
     let routes = routes.merge(image_sharing::router(context.images.clone(), config.client.clone()));
     let routes = routes.merge(server::successor::router(options.service.masters.clone()));
     let server = server.with_tunnels(options.service.masters.clone());
-    let routes = routes.merge(crate::server::diagnosis::router(config.clone(), options, context.network.clone()));
+    let routes = routes.merge(crate::server::diagnosis::router(config.clone(), context.network.clone()));
     tasks.spawn("server", server.run(api, routes, stop.clone()));
     tasks.spawn("pods", run_pods_to_the_end(context.clone(), readiness, shutdown.clone(), stop));
 
@@ -242,8 +239,6 @@ fn follow_addresses(tasks: &mut Tasks, context: &Context) {
 
 fn follow_static_pods(tasks: &mut Tasks, context: &Context) {
     let inputs = static_pods::Inputs {
-        directory: context.config.options.pod_manifest_path.clone(),
-        validator: context.config.options.pod_validator,
         config: context.config.clone(),
         contact: context.contact.clone(),
         checkpoint: context.checkpoint.clone(),
@@ -302,7 +297,6 @@ fn start_housekeeping(
     let sampler = Sampler::new(stats::Inputs {
         config: config.clone(),
         amounts: *amounts,
-        shared_machine: context.config.options.shared_machine,
         runtime: runtime.clone(),
         table: table.clone(),
         volumes: context.volume_manager.usage(),

@@ -82,7 +82,8 @@ pub(crate) struct Allocatable {
 
 impl EvictionManager {
     /// The error names the flag to correct.
-    pub(crate) fn new(config: &Config, options: &EvictionOptions) -> Result<Self, String> {
+    pub(crate) fn new(config: &Config) -> Result<Self, String> {
+        let options = &config.options.protection;
         let amounts = trash::count_as_free(&config.dir, capacity::of_node(&config.dir, &config.cgroup_root));
         let master = options.local_master.as_ref();
         let ballast = master.map_or(0, |master| ballast::size(&config.dir, &master.data_dir, &amounts));

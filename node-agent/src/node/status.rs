@@ -10,13 +10,12 @@ pub(crate) mod plugins;
 pub(crate) mod system;
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::view::{View as _, core::v1 as view};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeStatus, Taint};
+use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeStatus};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Api;
@@ -55,9 +54,6 @@ const ATTACHED_BY_CONTROLLER: &str = "volumes.kubernetes.io/controller-managed-a
 pub(crate) struct Inputs {
     pub(crate) config: Arc<Config>,
     pub(crate) contact: Contact,
-    /// The taints that the object is created with.
-    pub(crate) taints: Vec<Taint>,
-    pub(crate) external_address: Option<IpAddr>,
     pub(crate) cloud: Cloud,
     pub(crate) devices: Arc<Devices>,
     pub(crate) eviction: Arc<EvictionManager>,
@@ -65,8 +61,6 @@ pub(crate) struct Inputs {
     pub(crate) network: Arc<PodNetwork>,
     pub(crate) recorder: client::EventRecorder,
     pub(crate) runtime: Runtime,
-    /// The values of `--oci-runtime`.
-    pub(crate) oci_runtimes: Vec<String>,
 }
 
 /// What keeps a part of the agent from working.
@@ -112,7 +106,7 @@ pub(crate) async fn try_register(inputs: &Inputs) -> Result<String, kube::Error>
     let nodes: Api<Node> = Api::all(config.client.clone());
     let labels = labels(config);
     let annotations = json!({ ATTACHED_BY_CONTROLLER: "true" });
-    let taints = &inputs.taints;
+    let taints = &config.options.register_with_taints;
     let node = match nodes.get_opt(&config.node_name).await? {
         None => {
             let metadata = json!({ "name": config.node_name, "labels": labels, "annotations": annotations });
@@ -263,7 +257,11 @@ async fn report(
     if inputs.cloud.owns_addresses(&metadata, &old) {
         new.addresses.clone_from(&old.addresses);
     } else {
-        annotated = external_address::set(new.addresses.get_or_insert_default(), &metadata, inputs.external_address);
+        annotated = external_address::set(
+            new.addresses.get_or_insert_default(),
+            &metadata,
+            config.options.service.external_address,
+        );
         inputs.cloud.annotate(&metadata, &mut annotated);
     }
     // A strategic patch merges addresses by their type, and a dual-stack node has two of one type.
@@ -319,7 +317,8 @@ fn patch(old: &NodeStatus, new: &NodeStatus) -> Option<Value> {
 /// The default handler, which has no name, and those that a RuntimeClass can name.
 fn handlers(inputs: &Inputs) -> Vec<Value> {
     let user_namespaces = inputs.runtime.supports_user_namespaces();
-    let all = std::iter::once((String::new(), Handler::BuiltIn)).chain(runtime_handlers::all(&inputs.oci_runtimes));
+    let all = std::iter::once((String::new(), Handler::BuiltIn))
+        .chain(runtime_handlers::all(&inputs.config.options.security.oci_runtime));
     let entry = |(name, handler): (String, Handler)| {
         let user_namespaces = user_namespaces && !matches!(handler, Handler::Oci(_));
         json!({ "name": name, "features": { "recursiveReadOnlyMounts": true, "userNamespaces": user_namespaces } })

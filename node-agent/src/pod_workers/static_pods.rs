@@ -8,7 +8,6 @@ mod mirrors;
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::DirBuilderExt as _;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,7 +23,6 @@ use tokio::sync::watch;
 use crate::base::checkpoint::Checkpoint;
 use crate::base::config::Config;
 use crate::base::contact::Contact;
-use crate::base::options::PodValidator;
 use crate::pod::table::PodTable;
 use crate::pod::{is_static, name, namespace, uid};
 use mirrors::Mirrors;
@@ -34,8 +32,6 @@ pub(crate) type Pods = BTreeMap<String, Arc<Pod>>;
 
 /// What static pods need of the node.
 pub(crate) struct Inputs {
-    pub(crate) directory: Option<PathBuf>,
-    pub(crate) validator: Option<PodValidator>,
     pub(crate) config: Arc<Config>,
     pub(crate) contact: Contact,
     pub(crate) checkpoint: Checkpoint,
@@ -53,7 +49,7 @@ impl Inputs {
     }
 
     fn warnings(&self) -> Warnings {
-        Warnings::new(self.directory.clone().unwrap_or_default(), Duration::ZERO)
+        Warnings::new(self.config.options.pod_manifest_path.clone().unwrap_or_default(), Duration::ZERO)
     }
 }
 
@@ -109,7 +105,7 @@ impl StaticPods {
     }
 
     async fn follow_directory(&self, inputs: &Inputs) {
-        let Some(root) = &inputs.directory else {
+        let Some(root) = &inputs.config.options.pod_manifest_path else {
             self.wanted.send_replace(Some(Pods::new()));
             return;
         };
@@ -119,7 +115,7 @@ impl StaticPods {
         // The files that are there at the start count at once.
         directory.refresh().await;
         directory.refresh().await;
-        let reader = files::Reader { node: &inputs.config.node_name, validator: inputs.validator };
+        let reader = files::Reader { node: &inputs.config.node_name, validator: inputs.config.options.pod_validator };
         let (mut pods, mut problems) = reader.read(&directory, &Pods::new());
         if !problems.is_empty() {
             let earlier = inputs.checkpoint.pods().await.into_iter().filter(|pod| is_static(uid(pod)));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use client::HttpSource;
 use client::built_in::{Component, Disabled};
 use client::changes::{Change, follow};
-use client::event_recorder::{Event, Severity, node_reference};
+use client::event_recorder::{Event, node_reference};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use node_agent_network::load_balancer::{self, Balancers};
 use node_agent_network::network::{monitor, node_routes, service_routes, wireguard};
@@ -113,8 +113,11 @@ fn start_plugins(tasks: &mut Tasks, context: &Context, readiness: Arc<watch::Sen
         let message = "Without the built-in pod network, NetworkPolicies hold only if a CNI plugin enforces them. \
                        Add --disable=network-policy to end this warning";
         tracing::warn!("{message}");
-        let (about, reason) = (node_reference(&config.node_name), "NetworkPolicyNotEnforced".to_owned());
-        recorder.record(Event { about, severity: Severity::Warning, reason, message: message.to_owned() });
+        recorder.record(Event::warning(
+            node_reference(&config.node_name),
+            "NetworkPolicyNotEnforced",
+            message.to_owned(),
+        ));
     }
 }
 
@@ -122,8 +125,7 @@ fn start_comparing_flags(tasks: &mut Tasks, context: &Context) {
     let (recorder, node) = (context.recorder.clone(), node_reference(&context.config.node_name));
     let warn = move |message: String| {
         tracing::warn!("{message}");
-        let (about, reason) = (node.clone(), "DisabledComponentsDiffer".to_owned());
-        recorder.record(Event { about, severity: Severity::Warning, reason, message });
+        recorder.record(Event::warning(node.clone(), "DisabledComponentsDiffer", message));
     };
     let masters = context.services.disabled_by_masters();
     tasks.spawn_until_stop("disabled components", compare_flags(context.config.options.disabled, masters, warn));

@@ -9,14 +9,10 @@ use node_agent_network::network::PodNetwork;
 use serde_json::{Value, json};
 
 use crate::base::config::Config;
-use crate::base::options::Options;
 
 /// `GET /diagnosis` of the kubelet API.
-pub(crate) fn router<S: Clone + Send + Sync + 'static>(
-    config: Arc<Config>,
-    options: &Options,
-    network: Arc<PodNetwork>,
-) -> Router<S> {
+pub(crate) fn router<S: Clone + Send + Sync + 'static>(config: Arc<Config>, network: Arc<PodNetwork>) -> Router<S> {
+    let options = &config.options;
     let settings = json!({
         "allowed-unsafe-sysctls": options.allowed_unsafe_sysctls,
         "disable-image-sharing": options.images.disable_image_sharing,

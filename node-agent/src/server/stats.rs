@@ -46,8 +46,6 @@ type Disks = BTreeMap<String, PodDiskUsage>;
 pub(crate) struct Inputs {
     pub(crate) config: Arc<Config>,
     pub(crate) amounts: Amounts,
-    /// Other nodes run on this machine.
-    pub(crate) shared_machine: bool,
     pub(crate) runtime: Runtime,
     pub(crate) table: PodTable,
     pub(crate) volumes: VolumeUsage,

@@ -151,116 +151,6 @@ impl Csi {
     fn staging_path(&self, driver: &Driver, volume: Published<'_>) -> String {
         if driver.stages(volume.spec) { self.directory.in_driver(volume.staging) } else { String::new() }
     }
-
-    async fn needs(&self, spec: &VolumeSpec) -> Result<Needs, VolumeError> {
-        let source = source(spec)?;
-        let driver = self.driver(&source.driver)?;
-        let settings = self.settings(&driver.name).await?;
-        request::check_lifecycle(spec, &driver.name, &settings)?;
-        let name = format!("{NAME}/{}^{}", driver.name, source.volume_handle);
-        Ok(Needs {
-            attachment: is_attached(spec, &settings).then_some(name),
-            applies_fs_group: !driver.can(capability::MOUNT_GROUP) && request::applies_fs_group(spec, &settings),
-            republishes: settings.requires_republish == Some(true),
-            may_break: false,
-        })
-    }
-
-    async fn node_stage(&self, volume: Staged<'_>, pod: &Pod) -> Result<(), VolumeError> {
-        let source = source(volume.spec)?;
-        let driver = self.driver(&source.driver)?;
-        if !driver.stages(volume.spec) {
-            return Ok(());
-        }
-        let settings = self.settings(&driver.name).await?;
-        let request = messages::Stage {
-            volume_id: source.volume_handle.clone(),
-            publish_context: self.context_if_attached(volume.spec, &settings).await?,
-            staging_path: self.directory.in_driver(volume.staging),
-            capability: Some(request::volume_capability(volume.spec, &driver, fs_group(pod)?)),
-            secrets: request::secrets(&self.client, source.node_stage_secret_ref.as_ref()).await?,
-            volume_context: source.volume_attributes.clone().unwrap_or_default(),
-        };
-        driver.call::<Empty>("NodeStageVolume", &request).await.map(|_| ())
-    }
-
-    async fn node_publish(&self, volume: Published<'_>, pod: &Pod) -> Result<(), VolumeError> {
-        let source = source(volume.spec)?;
-        let driver = self.driver(&source.driver)?;
-        let settings = self.settings(&driver.name).await?;
-        let mut request = messages::Publish {
-            volume_id: source.volume_handle.clone(),
-            publish_context: self.context_if_attached(volume.spec, &settings).await?,
-            staging_path: self.staging_path(&driver, volume),
-            target_path: self.directory.in_driver(volume.target),
-            capability: Some(request::volume_capability(volume.spec, &driver, fs_group(pod)?)),
-            read_only: volume.read_only,
-            secrets: request::secrets(&self.client, source.node_publish_secret_ref.as_ref()).await?,
-            volume_context: source.volume_attributes.clone().unwrap_or_default(),
-        };
-        if settings.pod_info_on_mount == Some(true) {
-            request.volume_context.extend(request::pod_info(pod, volume.spec));
-        }
-        if let Some(tokens) = request::tokens(&self.client, pod, &settings).await? {
-            let is_secret = settings.service_account_token_in_secrets == Some(true);
-            let map = if is_secret { &mut request.secrets } else { &mut request.volume_context };
-            map.insert(request::TOKENS.to_owned(), tokens);
-        }
-        driver.call::<Empty>("NodePublishVolume", &request).await?;
-        if tokio::fs::symlink_metadata(volume.target).await.is_err_and(|it| it.kind() == std::io::ErrorKind::NotFound) {
-            return Err(VolumeError::Unmet(format!(
-                "the CSI driver {} has published nothing at {}: its pod must mount /var/lib/kubelet from the node with \
-                 mountPropagation: Bidirectional",
-                driver.name, request.target_path
-            )));
-        }
-        Ok(())
-    }
-
-    async fn node_expand(&self, volume: Published<'_>, bytes: u64) -> Result<(), VolumeError> {
-        let source = source(volume.spec)?;
-        let driver = self.driver(&source.driver)?;
-        if !driver.can(capability::EXPAND) {
-            return Ok(());
-        }
-        let request = messages::Expand {
-            volume_id: source.volume_handle.clone(),
-            volume_path: self.directory.in_driver(volume.target),
-            range: Some(messages::CapacityRange { required_bytes: i64::try_from(bytes).unwrap_or(i64::MAX) }),
-            staging_path: self.staging_path(&driver, volume),
-            capability: Some(request::volume_capability(volume.spec, &driver, None)),
-            secrets: request::secrets(&self.client, source.node_expand_secret_ref.as_ref()).await?,
-        };
-        driver.call::<Empty>("NodeExpandVolume", &request).await.map(|_| ())
-    }
-
-    async fn node_statistics(&self, volume: Published<'_>) -> Result<Option<Statistics>, VolumeError> {
-        let source = source(volume.spec)?;
-        let driver = self.driver(&source.driver)?;
-        if !driver.can(capability::STATISTICS) {
-            let (target, is_block) = (volume.target.to_owned(), volume.spec.is_block());
-            let read =
-                move || crate::volumes::statistics::of_volume(&target, is_block).map_err(VolumeError::io(&target));
-            return super::plugins::on_thread(read).await.map(Some);
-        }
-        let request = messages::StatisticsRequest {
-            volume_id: source.volume_handle.clone(),
-            volume_path: self.directory.in_driver(volume.target),
-            staging_path: self.staging_path(&driver, volume),
-        };
-        let response: messages::StatisticsResponse = driver.call("NodeGetVolumeStats", &request).await?;
-        let amounts = |unit: i32| {
-            let number = |value: i64| u64::try_from(value).unwrap_or(0);
-            let usage = response.usage.iter().find(|usage| usage.unit == unit)?;
-            Some(Amounts {
-                capacity: number(usage.total),
-                used: number(usage.used),
-                available: number(usage.available),
-            })
-        };
-        let inodes = amounts(values::INODES).unwrap_or_default();
-        Ok(amounts(values::BYTES).map(|bytes| Statistics { bytes, inodes }))
-    }
 }
 
 fn is_attached(spec: &VolumeSpec, settings: &CSIDriverSpec) -> bool {
@@ -283,15 +173,77 @@ impl Plugin for Csi {
     }
 
     fn prepare<'a>(&'a self, spec: &'a VolumeSpec) -> Call<'a, Needs> {
-        Box::pin(self.needs(spec))
+        Box::pin(async move {
+            let source = source(spec)?;
+            let driver = self.driver(&source.driver)?;
+            let settings = self.settings(&driver.name).await?;
+            request::check_lifecycle(spec, &driver.name, &settings)?;
+            let name = format!("{NAME}/{}^{}", driver.name, source.volume_handle);
+            Ok(Needs {
+                attachment: is_attached(spec, &settings).then_some(name),
+                applies_fs_group: !driver.can(capability::MOUNT_GROUP) && request::applies_fs_group(spec, &settings),
+                republishes: settings.requires_republish == Some(true),
+                may_break: false,
+            })
+        })
     }
 
     fn stage<'a>(&'a self, volume: Staged<'a>, pod: &'a Pod) -> Call<'a> {
-        Box::pin(self.node_stage(volume, pod))
+        Box::pin(async move {
+            let source = source(volume.spec)?;
+            let driver = self.driver(&source.driver)?;
+            if !driver.stages(volume.spec) {
+                return Ok(());
+            }
+            let settings = self.settings(&driver.name).await?;
+            let request = messages::Stage {
+                volume_id: source.volume_handle.clone(),
+                publish_context: self.context_if_attached(volume.spec, &settings).await?,
+                staging_path: self.directory.in_driver(volume.staging),
+                capability: Some(request::volume_capability(volume.spec, &driver, fs_group(pod)?)),
+                secrets: request::secrets(&self.client, source.node_stage_secret_ref.as_ref()).await?,
+                volume_context: source.volume_attributes.clone().unwrap_or_default(),
+            };
+            driver.call::<Empty>("NodeStageVolume", &request).await.map(|_| ())
+        })
     }
 
     fn publish<'a>(&'a self, volume: Published<'a>, pod: &'a Pod) -> Call<'a> {
-        Box::pin(self.node_publish(volume, pod))
+        Box::pin(async move {
+            let source = source(volume.spec)?;
+            let driver = self.driver(&source.driver)?;
+            let settings = self.settings(&driver.name).await?;
+            let mut request = messages::Publish {
+                volume_id: source.volume_handle.clone(),
+                publish_context: self.context_if_attached(volume.spec, &settings).await?,
+                staging_path: self.staging_path(&driver, volume),
+                target_path: self.directory.in_driver(volume.target),
+                capability: Some(request::volume_capability(volume.spec, &driver, fs_group(pod)?)),
+                read_only: volume.read_only,
+                secrets: request::secrets(&self.client, source.node_publish_secret_ref.as_ref()).await?,
+                volume_context: source.volume_attributes.clone().unwrap_or_default(),
+            };
+            if settings.pod_info_on_mount == Some(true) {
+                request.volume_context.extend(request::pod_info(pod, volume.spec));
+            }
+            if let Some(tokens) = request::tokens(&self.client, pod, &settings).await? {
+                let is_secret = settings.service_account_token_in_secrets == Some(true);
+                let map = if is_secret { &mut request.secrets } else { &mut request.volume_context };
+                map.insert(request::TOKENS.to_owned(), tokens);
+            }
+            driver.call::<Empty>("NodePublishVolume", &request).await?;
+            if tokio::fs::symlink_metadata(volume.target)
+                .await
+                .is_err_and(|it| it.kind() == std::io::ErrorKind::NotFound)
+            {
+                return Err(VolumeError::Unmet(format!(
+                    "the CSI driver {} has published nothing at {}: its pod must mount /var/lib/kubelet from the node with \
+                 mountPropagation: Bidirectional",
+                    driver.name, request.target_path
+                )));
+            }
+            Ok(())
+        })
     }
 
     fn unpublish<'a>(&'a self, volume: Published<'a>) -> Call<'a> {
@@ -321,10 +273,51 @@ impl Plugin for Csi {
     }
 
     fn expand<'a>(&'a self, volume: Published<'a>, bytes: u64) -> Call<'a> {
-        Box::pin(self.node_expand(volume, bytes))
+        Box::pin(async move {
+            let source = source(volume.spec)?;
+            let driver = self.driver(&source.driver)?;
+            if !driver.can(capability::EXPAND) {
+                return Ok(());
+            }
+            let request = messages::Expand {
+                volume_id: source.volume_handle.clone(),
+                volume_path: self.directory.in_driver(volume.target),
+                range: Some(messages::CapacityRange { required_bytes: i64::try_from(bytes).unwrap_or(i64::MAX) }),
+                staging_path: self.staging_path(&driver, volume),
+                capability: Some(request::volume_capability(volume.spec, &driver, None)),
+                secrets: request::secrets(&self.client, source.node_expand_secret_ref.as_ref()).await?,
+            };
+            driver.call::<Empty>("NodeExpandVolume", &request).await.map(|_| ())
+        })
     }
 
     fn statistics<'a>(&'a self, volume: Published<'a>) -> Call<'a, Option<Statistics>> {
-        Box::pin(self.node_statistics(volume))
+        Box::pin(async move {
+            let source = source(volume.spec)?;
+            let driver = self.driver(&source.driver)?;
+            if !driver.can(capability::STATISTICS) {
+                let (target, is_block) = (volume.target.to_owned(), volume.spec.is_block());
+                let read =
+                    move || crate::volumes::statistics::of_volume(&target, is_block).map_err(VolumeError::io(&target));
+                return super::plugins::on_thread(read).await.map(Some);
+            }
+            let request = messages::StatisticsRequest {
+                volume_id: source.volume_handle.clone(),
+                volume_path: self.directory.in_driver(volume.target),
+                staging_path: self.staging_path(&driver, volume),
+            };
+            let response: messages::StatisticsResponse = driver.call("NodeGetVolumeStats", &request).await?;
+            let amounts = |unit: i32| {
+                let number = |value: i64| u64::try_from(value).unwrap_or(0);
+                let usage = response.usage.iter().find(|usage| usage.unit == unit)?;
+                Some(Amounts {
+                    capacity: number(usage.total),
+                    used: number(usage.used),
+                    available: number(usage.available),
+                })
+            };
+            let inodes = amounts(values::INODES).unwrap_or_default();
+            Ok(amounts(values::BYTES).map(|bytes| Statistics { bytes, inodes }))
+        })
     }
 }

@@ -202,6 +202,5 @@ pub(crate) trait Plugin: Send + Sync {
 
 /// In hexadecimal.
 pub(super) fn sha256(text: &str) -> String {
-    let digest = ring::digest::digest(&ring::digest::SHA256, text.as_bytes());
-    Vec::from_iter(digest.as_ref().iter().map(|byte| format!("{byte:02x}"))).concat()
+    hex::encode(ring::digest::digest(&ring::digest::SHA256, text.as_bytes()))
 }

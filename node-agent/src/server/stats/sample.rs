@@ -95,8 +95,9 @@ impl Sample {
 
 /// The whole machine or, on a shared one, the pods and this process.
 fn read_node(inputs: &Inputs) -> Statistics {
-    let mut node = inputs.runtime.node_statistics(!inputs.shared_machine);
-    if inputs.shared_machine && !linux::cgroup_limit::is_inside(&inputs.config.cgroup_root) {
+    let is_shared = inputs.config.options.shared_machine;
+    let mut node = inputs.runtime.node_statistics(!is_shared);
+    if is_shared && !linux::cgroup_limit::is_inside(&inputs.config.cgroup_root) {
         let read = |file: &str| std::fs::read_to_string(file).unwrap_or_default();
         let (cpu_nanos, anonymous) = process_usage(&read("/proc/self/stat"), &read("/proc/self/status"));
         node.basic.cpu_nanos += cpu_nanos;

@@ -3,15 +3,12 @@
 use kontiki_api::node_storage::{BackupTask, Outcome};
 
 use super::repository::{Source, Writer};
-use super::{Work, capture, hooks};
+use super::{Work, capture, copy, hooks};
 use crate::volumes::VolumeError;
-use crate::volumes::plugins::unmet;
 
 pub(super) fn save(work: &Work, task: &BackupTask) -> Result<Outcome, VolumeError> {
     let volume = work.volume(&task.handle, task.form)?;
-    if !volume.path().exists() {
-        return Err(unmet("the volume has no data on its node: a volume gets it when a pod first uses it"));
-    }
+    copy::require_data(&volume)?;
     let directory = work.directory(&volume)?;
     let mut writer = Writer::prepare(work.restic_context(&directory), task, apimachinery::clock::now())?;
     let (time, captured) = hooks::around(work, &task.handle, || {

@@ -86,7 +86,7 @@ pub(super) fn flush(path: &Path) -> Result<(), VolumeError> {
     File::open(path).and_then(|it| Ok(rustix::fs::syncfs(it)?)).map_err(VolumeError::io(path))
 }
 
-fn require_data(volume: &Volume) -> Result<(), VolumeError> {
+pub(super) fn require_data(volume: &Volume) -> Result<(), VolumeError> {
     let missing = || unmet("the volume has no data on its node: a volume gets it when a pod first uses it");
     volume.path().exists().then_some(()).ok_or_else(missing)
 }
