@@ -78,6 +78,13 @@ pub(crate) struct Placement {
     pub(crate) oom_events: Option<PathBuf>,
 }
 
+impl Placement {
+    /// The `cgroup.procs` files of all hierarchies, for a process that joins each by writing to it.
+    pub(crate) fn into_procs(self) -> Vec<PathBuf> {
+        self.procs.into_iter().chain(self.cgroup2.map(|folder| folder.join("cgroup.procs"))).collect()
+    }
+}
+
 impl Cgroups {
     /// Finds the hierarchies of this node and makes the groups above the pods. `root` is relative to each hierarchy.
     pub fn open(root: &str) -> Result<Self, Error> {

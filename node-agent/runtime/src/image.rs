@@ -75,7 +75,7 @@ use registry::Report;
 use store::Store;
 
 /// An image that is ready to run.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Image {
     /// The normalized reference it was asked for by.
     pub reference: String,

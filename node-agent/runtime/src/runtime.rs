@@ -117,7 +117,7 @@ impl Runtime {
     /// Opens the runtime and finds the pods that an earlier agent left running.
     pub async fn open(config: Config) -> Result<Self, Error> {
         for dir in [config.run_dir.join("pods"), config.state_dir.join("containers")] {
-            fs::create_dir_all(&dir).map_err(Error::io(dir.display().to_string()))?;
+            fs::create_dir_all(&dir).map_err(Error::at(&dir))?;
         }
         let cgroups = Arc::new(Cgroups::open(&config.cgroup_root)?);
         let inner = Inner {

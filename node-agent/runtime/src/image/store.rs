@@ -13,8 +13,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
-    io::Write,
-    os::unix::fs::{OpenOptionsExt, PermissionsExt},
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -317,15 +316,9 @@ impl Store {
     }
 
     fn write(&self, index: &Index) -> Result<(), Error> {
-        let write = || {
-            let work = self.temporary();
-            // It holds hashes of passwords.
-            let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(work.path())?;
-            file.write_all(&serde_json::to_vec(index)?)?;
-            file.sync_all()?;
-            fs::rename(work.path(), self.dir.join(index::FILE))?;
-            fs::File::open(&self.dir)?.sync_all()
-        };
+        let work = self.temporary();
+        // The index holds hashes of passwords, and this leaves it readable by its owner alone.
+        let write = || files::write_durably(&self.dir.join(index::FILE), work.path(), &serde_json::to_vec(index)?);
         write().map_err(Error::store(index::FILE))
     }
 

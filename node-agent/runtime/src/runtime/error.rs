@@ -1,6 +1,6 @@
 //! Container runtime errors.
 
-use std::io;
+use std::{io, path::Path};
 
 /// An error of [`super::Runtime`].
 #[derive(Debug, thiserror::Error)]
@@ -44,6 +44,12 @@ impl Error {
     pub(crate) fn io(what: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
         let what = what.into();
         move |source| Self::Io { what: format!("{what}: {source}"), source }
+    }
+
+    /// Wraps a failure at a file or a directory.
+    pub(crate) fn at(path: &Path) -> impl FnOnce(io::Error) -> Self + use<> {
+        let path = path.display().to_string();
+        move |source| Self::io(path)(source)
     }
 
     /// The reason that Kubernetes shows for a container that could not be started.

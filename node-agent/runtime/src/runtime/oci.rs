@@ -124,8 +124,7 @@ impl Runtime {
         let gvisor = runtime.is_gvisor.then(|| {
             let (id, group) = (sandbox_id(&pod.record), pod.group.join(GVISOR_GROUP));
             let placement = self.inner.cgroups.placement(&group, &Resources::default());
-            let mut cgroup_procs = placement.procs;
-            cgroup_procs.extend(placement.cgroup2.map(|folder| folder.join("cgroup.procs")));
+            let cgroup_procs = placement.into_procs();
             GvisorSetup { config: config::sandbox(&pod.record.spec, &id, &group), id, cgroup_procs }
         });
         Some(OciSetup { command: runtime.command.clone(), gvisor })

@@ -41,7 +41,7 @@ impl Runtime {
         let (cgroups, group, dir) = (Arc::clone(&self.inner.cgroups), pod.group.clone(), pod.dir.clone());
         blocking(move || {
             resize(&cgroups, &group, &record.spec.resources, changes, &ended)?;
-            record.write(&dir).map_err(Error::io(dir.display().to_string()))
+            record.write(&dir).map_err(Error::at(&dir))
         })
         .await?;
         *pod.resources.lock() = resources.clone();

@@ -82,7 +82,7 @@ impl Runtime {
         let shim_group = pod.group.join(SHIM_GROUP);
         let placement = cgroups.placement(&shim_group, &Resources::default());
         let prepare = move || {
-            let io = |error| Error::io(dir.display().to_string())(error);
+            let io = |error| Error::at(&dir)(error);
             fs::DirBuilder::new().mode(0o700).create(&dir).map_err(io)?;
             record.write(&dir).map_err(io)?;
             if !spec.host_ipc {
@@ -97,8 +97,7 @@ impl Runtime {
         };
         blocking(prepare).await?;
         let spec = &pod.record.spec;
-        let mut cgroup_procs = placement.procs;
-        cgroup_procs.extend(placement.cgroup2.map(|folder| folder.join("cgroup.procs")));
+
         let setup = Setup {
             version: VERSION,
             pod_dir: pod.dir.clone(),
@@ -106,7 +105,7 @@ impl Runtime {
             private_ipc: !spec.host_ipc,
             hostname: (!spec.hostname.is_empty()).then(|| spec.hostname.clone()),
             sysctls: spec.sysctls.iter().map(|(key, value)| (key.clone(), value.clone())).collect(),
-            cgroup_procs,
+            cgroup_procs: placement.into_procs(),
             shared_pid: pod.record.share_pid && !pod.record.is_gvisor(),
             first_id: pod.record.first_id,
             oci: self.oci_setup(pod),
@@ -155,10 +154,10 @@ impl Runtime {
         let dir = pod.dir.clone();
         blocking(move || {
             for layer in layers {
-                files::remove_all(&layer).map_err(Error::io(layer.display().to_string()))?;
+                files::remove_all(&layer).map_err(Error::at(&layer))?;
             }
             unmount_shm(&dir).map_err(Error::io("unmounting the pod's shared memory"))?;
-            files::remove_all(&dir).map_err(Error::io(dir.display().to_string()))
+            files::remove_all(&dir).map_err(Error::at(&dir))
         })
         .await
     }
@@ -202,7 +201,7 @@ impl Runtime {
             let id = layer.file_name().unwrap_or_default().to_string_lossy().into_owned();
             if !known.contains(&id) {
                 tracing::debug!(container = id, "removing the writable layer of a container that no pod has");
-                blocking(move || files::remove_all(&layer).map_err(Error::io(layer.display().to_string()))).await?;
+                blocking(move || files::remove_all(&layer).map_err(Error::at(&layer))).await?;
             }
         }
         Ok(())
@@ -216,7 +215,7 @@ impl Runtime {
     }
 
     async fn recover_pod(&self, pod: &Arc<Pod>) -> Result<(), Error> {
-        let records = ContainerRecord::read_all(&pod.dir).map_err(Error::io(pod.dir.display().to_string()))?;
+        let records = ContainerRecord::read_all(&pod.dir).map_err(Error::at(&pod.dir))?;
         for record in &records {
             pod.add(record.clone(), ContainerState::Created);
         }
@@ -263,7 +262,7 @@ impl Runtime {
 }
 
 fn folders(dir: &Path) -> Result<Vec<PathBuf>, Error> {
-    let failed = || Error::io(dir.display().to_string());
+    let failed = || Error::at(dir);
     let entries = fs::read_dir(dir).map_err(failed())?;
     entries.map(|entry| entry.map(|entry| entry.path()).map_err(failed())).collect()
 }

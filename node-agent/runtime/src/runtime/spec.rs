@@ -49,7 +49,7 @@ pub struct SandboxOptions {
 }
 
 /// One start of one container.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct ContainerSpec {
     /// The container's name in the pod.
     pub name: String,
@@ -115,37 +115,7 @@ pub struct ContainerSpec {
 impl ContainerSpec {
     /// A container that runs `image` as its author meant it, with default privileges and no limits.
     pub fn new(name: impl Into<String>, attempt: u32, image: Arc<Image>, log_path: impl Into<PathBuf>) -> Self {
-        Self {
-            name: name.into(),
-            attempt,
-            image,
-            command: Vec::new(),
-            args: Vec::new(),
-            env: Vec::new(),
-            working_dir: None,
-            mounts: Vec::new(),
-            stdin: false,
-            terminal: false,
-            resources: Resources::default(),
-            security: Security::default(),
-            log_path: log_path.into(),
-            labels: BTreeMap::new(),
-            stop_signal: None,
-            pid_namespace_of: None,
-            seccomp_profile: None,
-            refuse_socketcall: false,
-            apparmor: AppArmor::Unconfined,
-            keep_primary_group: false,
-            mount_options: BTreeMap::new(),
-            partial_last_line: false,
-            block_devices: Vec::new(),
-            devices: Vec::new(),
-            hooks: Vec::new(),
-            annotations: BTreeMap::new(),
-            huge_pages: BTreeMap::new(),
-            pod_huge_pages: BTreeMap::new(),
-            binary_env: BTreeMap::new(),
-        }
+        Self { name: name.into(), attempt, image, log_path: log_path.into(), ..Self::default() }
     }
 }
 

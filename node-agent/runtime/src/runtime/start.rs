@@ -176,7 +176,7 @@ impl Runtime {
         let has_ended =
             |id: &&String| pod.container(id).is_some_and(|it| matches!(it.state, ContainerState::Exited(_)));
         let layers = Vec::from_iter(pod.ids().iter().filter(has_ended).map(|id| self.writable_layer(id)));
-        let free = |layer: &PathBuf| files::remove_all(layer).map_err(Error::io(layer.display().to_string()));
+        let free = |layer: &PathBuf| files::remove_all(layer).map_err(Error::at(layer));
         blocking(move || layers.iter().try_for_each(free)).await
     }
 
@@ -188,7 +188,7 @@ impl Runtime {
         let (layer, folder) = (self.layer_dir(id), record::folder(&pod.dir, id));
         blocking(move || {
             for dir in [layer, folder] {
-                files::remove_all(&dir).map_err(Error::io(dir.display().to_string()))?;
+                files::remove_all(&dir).map_err(Error::at(&dir))?;
             }
             Ok(())
         })
