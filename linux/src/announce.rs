@@ -201,6 +201,11 @@ pub fn checksum(bytes: &[u8]) -> u16 {
     })
 }
 
+/// The addresses of all interfaces, or none if they cannot be listed.
+pub fn own_addresses() -> Vec<IpAddr> {
+    getifaddrs().into_iter().flatten().filter_map(|entry| ip(&entry.address?)).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -133,6 +133,14 @@ fn unlink_files(directory: &OwnedFd) -> std::io::Result<Vec<CString>> {
     Ok(directories)
 }
 
+/// The content of a file, or `None` if there is no such file.
+pub fn read_if_present(path: &Path) -> std::io::Result<Option<Vec<u8>>> {
+    match std::fs::read(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        bytes => bytes.map(Some),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -54,3 +54,11 @@ pub(crate) async fn connect(run_dir: &Path, socket: &str) -> io::Result<(Handle,
     let stream = UnixStream::connect(short_path(&directory, socket)).await?;
     Ok((Handle::open(stream.peer_cred()?.pid())?, stream))
 }
+
+/// Kills the process that listens at `socket`, if there is one, and removes its socket and its log.
+pub(crate) async fn stop(run_dir: &Path, socket: &str, log: &str) -> io::Result<()> {
+    if let Ok((process, _)) = connect(run_dir, socket).await {
+        process.kill().await;
+    }
+    [socket, log].iter().try_for_each(|name| linux::files::remove_all(&run_dir.join(name)))
+}

@@ -43,14 +43,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+pub(crate) use linux::announce::own_addresses;
 use linux::netlink::Host;
 use netlink_packet_route::route::RouteProtocol;
-use nix::sys::socket::SockaddrStorage;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use crate::locks::Locks;
 use crate::pod_health::{ByNode, ReadinessOverrides};
+use crate::tasks::{blocking, send_if_changed};
 use address_pool::AddressPool;
 pub use address_pool::AllocateError;
 use cidr::Cidr;
@@ -276,7 +277,7 @@ impl PodNetwork {
 
     fn use_pod_cidrs(&self, cidrs: Vec<Cidr>) {
         self.pool.lock().set_cidrs(cidrs.clone());
-        self.pod_cidrs.send_if_modified(|known| std::mem::replace(known, cidrs) != *known);
+        send_if_changed(&self.pod_cidrs, cidrs);
     }
 
     /// The addresses of [`Self::is_pod`].
@@ -363,12 +364,13 @@ impl PodNetwork {
         let _lock = self.locks.lock(uid).await;
         let addresses = self.pool.lock().allocate(uid)?;
         let namespace = self.namespace(uid);
-        let (path, name) = (namespace.clone(), veth::link_name(&self.prefix, uid));
+        let path = namespace.clone();
+        let name = self.link_name(uid);
         if !netns::is_namespace(&namespace) {
             // Closing TCP connections keep a lost namespace, and its link, alive for minutes.
             veth::disconnect(&self.host, &name).await?;
         }
-        tokio::task::spawn_blocking(move || netns::create(&path)).await.map_err(io::Error::other)??;
+        blocking(move || netns::create(&path)).await?;
         veth::connect(&self.host, &name, &namespace, &addresses, self.pod_mtu(), self.source).await?;
         Ok(PodAddress { namespace, addresses })
     }
@@ -390,16 +392,16 @@ impl PodNetwork {
 
     async fn with_firewall(&self, work: impl FnOnce(&Firewall) -> io::Result<()> + Send + 'static) -> io::Result<()> {
         let firewall = self.firewall.clone();
-        tokio::task::spawn_blocking(move || work(&firewall)).await.map_err(io::Error::other)?
+        blocking(move || work(&firewall)).await
     }
 
     /// Takes everything of the pod away. The caller promises that no process of it lives.
     pub async fn detach(&self, uid: &str) -> Result<(), NetworkError> {
         let _lock = self.locks.lock(uid).await;
         self.set_host_ports(uid, &[]).await?;
-        veth::disconnect(&self.host, &veth::link_name(&self.prefix, uid)).await?;
+        veth::disconnect(&self.host, &self.link_name(uid)).await?;
         let path = self.namespace(uid);
-        tokio::task::spawn_blocking(move || netns::remove(&path)).await.map_err(io::Error::other)??;
+        blocking(move || netns::remove(&path)).await?;
         self.pool.lock().release(uid)?;
         Ok(())
     }
@@ -422,19 +424,15 @@ impl PodNetwork {
 
     /// Removes what belongs to none of `alive`: left-overs of a crash.
     pub async fn retain(&self, alive: &BTreeSet<String>) -> Result<(), NetworkError> {
-        let mut stale: BTreeSet<String> = self.pool.lock().holders().map(str::to_owned).collect();
+        let mut stale = BTreeSet::from_iter(self.attached());
         for entry in std::fs::read_dir(self.settings.run_dir.join("netns"))? {
             stale.extend(entry?.file_name().into_string());
         }
         for uid in stale.difference(alive) {
             self.detach(uid).await?;
         }
-        let kept: BTreeSet<String> = alive
-            .iter()
-            .map(String::as_str)
-            .chain(probe::LINKS)
-            .map(|uid| veth::link_name(&self.prefix, uid))
-            .collect();
+        let kept: BTreeSet<String> =
+            alive.iter().map(String::as_str).chain(probe::LINKS).map(|uid| self.link_name(uid)).collect();
         for name in veth::links_with_prefix(&self.host, &self.prefix).await? {
             if !kept.contains(&name) {
                 veth::disconnect(&self.host, &name).await?;
@@ -452,7 +450,7 @@ impl PodNetwork {
     /// Removes what is not a single pod's.
     async fn remove_from_host(&self) -> Result<(), NetworkError> {
         for link in probe::LINKS {
-            veth::disconnect(&self.host, &veth::link_name(&self.prefix, link)).await?;
+            veth::disconnect(&self.host, &self.link_name(link)).await?;
         }
         veth::disconnect(&self.host, &self.tunnel).await?;
         targets::forget_tunnels(&self.settings.run_dir)?;
@@ -477,17 +475,6 @@ fn ipv4(address: IpAddr) -> Option<std::net::Ipv4Addr> {
 /// The IP families that the kernel has.
 pub(crate) fn families() -> impl Iterator<Item = Family> {
     Family::BOTH.into_iter().filter(|family| *family == Family::V4 || Path::new("/proc/sys/net/ipv6/conf").exists())
-}
-
-/// The addresses of this host's interfaces.
-pub(crate) fn own_addresses() -> Vec<IpAddr> {
-    let interfaces = nix::ifaddrs::getifaddrs().into_iter().flatten();
-    let address = |storage: SockaddrStorage| match (storage.as_sockaddr_in(), storage.as_sockaddr_in6()) {
-        (Some(v4), _) => Some(IpAddr::V4(v4.ip())),
-        (_, Some(v6)) => Some(IpAddr::V6(v6.ip())),
-        _ => None,
-    };
-    interfaces.filter_map(|interface| address(interface.address?)).collect()
 }
 
 fn namespace_path(run_dir: &Path, uid: &str) -> PathBuf {

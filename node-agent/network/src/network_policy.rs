@@ -29,6 +29,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::lists::Lists;
 use crate::network::PodNetwork;
+use crate::tasks::blocking;
 use enforcer::{Enforcer, Input, Waiter};
 use kernel::Kernel;
 pub use metrics::metrics_text;
@@ -148,7 +149,7 @@ impl NetworkPolicies {
 /// Removes this agent's table. `agent` is [`crate::network::Settings::agent`].
 pub async fn clean_up(agent: &str) -> io::Result<()> {
     let mut kernel = Kernel::new(agent);
-    tokio::task::spawn_blocking(move || kernel.remove()).await.map_err(io::Error::other)?
+    blocking(move || kernel.remove()).await
 }
 
 #[cfg(test)]

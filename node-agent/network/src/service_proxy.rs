@@ -31,7 +31,6 @@ use client::masters::LostMaster;
 use futures_util::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -42,7 +41,8 @@ use crate::network::PodNetwork;
 use crate::network::peer_health::{PeerHealth, nodes_that};
 use crate::network::veth::hex;
 use crate::pod_health;
-use crate::services::{Services, cluster_ips};
+use crate::services::{Services, cluster_ips, key};
+use crate::tasks::{blocking, send_if_changed};
 use claims::{Claims, Update};
 use external_ips::Protected;
 use frontends::{Place, Proxied};
@@ -94,7 +94,14 @@ pub fn run(
     slices: mpsc::Receiver<Change<EndpointSlice>>,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, ()> {
-    Box::pin(program(inputs, recorder, services, slices, shutdown))
+    Box::pin(async move {
+        let (table, network) = (table(inputs.network.agent()), inputs.network.clone());
+        let kernel = Kernel::new(&table, &Links::of(&network));
+        tokio::select! {
+            () = feed(Loopback::new(HealthChecks::new(kernel)), inputs, Some(recorder), services, slices, shutdown) => {}
+            () = lost_nodes::run(&table, &network) => {}
+        }
+    })
 }
 
 /// For a node with another proxy: removes the rules of an earlier agent, and follows Services only for DNS, pods and load balancers.
@@ -117,21 +124,6 @@ struct NoRules;
 impl Filter for NoRules {
     async fn sync(&mut self, _known: &Known, _update: Update, _check: bool) -> io::Result<()> {
         Ok(())
-    }
-}
-
-async fn program(
-    inputs: Inputs,
-    recorder: EventRecorder,
-    services: mpsc::Receiver<Change<Service>>,
-    slices: mpsc::Receiver<Change<EndpointSlice>>,
-    shutdown: CancellationToken,
-) {
-    let (table, network) = (table(inputs.network.agent()), inputs.network.clone());
-    let kernel = Kernel::new(&table, &Links::of(&network));
-    tokio::select! {
-        () = feed(Loopback::new(HealthChecks::new(kernel)), inputs, Some(recorder), services, slices, shutdown) => {}
-        () = lost_nodes::run(&table, &network) => {}
     }
 }
 
@@ -186,7 +178,7 @@ async fn follow_place(inputs: &Inputs, sender: watch::Sender<Place>) {
     let mut node_port_addresses = inputs.network.node_port_addresses.subscribe();
     loop {
         let now = place(inputs);
-        sender.send_if_modified(|place| std::mem::replace(place, now) != *place);
+        send_if_changed(&sender, now);
         tokio::select! {
             Ok(()) = node.changed() => {}
             _ = addresses.changed() => {}
@@ -269,7 +261,7 @@ async fn follow(
 /// Takes everything of this agent out of the packet filter. `agent` is [`crate::network::Settings::agent`].
 pub async fn clean_up(agent: &str) -> io::Result<()> {
     let table = table(agent);
-    tokio::task::spawn_blocking(move || kernel::remove(&table)).await.map_err(io::Error::other)?
+    blocking(move || kernel::remove(&table)).await
 }
 
 /// Resets the connections that the Service `kubernetes` has led from this node and its pods to `master`.
@@ -279,7 +271,7 @@ pub async fn reset_lost_master(network: &PodNetwork, services: &Services, master
     let reset = move || {
         addresses.into_iter().try_for_each(|service| reset::reset(&table, service, (master.ip(), master.port())))
     };
-    tokio::task::spawn_blocking(reset).await.map_err(io::Error::other)?
+    blocking(reset).await
 }
 
 /// The name of this agent's table: several agents may stand in one network namespace.
@@ -450,10 +442,6 @@ impl Known {
 
 fn api_service() -> Key {
     ("default".to_owned(), "kubernetes".to_owned())
-}
-
-fn key(metadata: &ObjectMeta) -> Key {
-    (metadata.namespace.clone().unwrap_or_default(), metadata.name.clone().unwrap_or_default())
 }
 
 fn service_of(slice: &EndpointSlice) -> Option<Key> {

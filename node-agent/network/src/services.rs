@@ -7,9 +7,12 @@ use std::sync::Arc;
 use client::built_in::Disabled;
 use client::changes::Change;
 use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+
+use crate::tasks::send_if_changed;
 
 /// The Service by which pods find names.
 pub(crate) const DNS_SERVICE: (&str, &str) = ("kube-system", "kube-dns");
@@ -47,10 +50,6 @@ impl Services {
 
     /// Takes over a change.
     pub(crate) fn apply(&self, change: Change<Service>) {
-        let key = |service: &Service| {
-            let metadata = &service.metadata;
-            (metadata.namespace.clone().unwrap_or_default(), metadata.name.clone().unwrap_or_default())
-        };
         for (role, service) in [(API_SERVICE, self.get(&owned(API_SERVICE))), (DNS_SERVICE, self.dns_service())] {
             if let Some(service) = service {
                 self.built_in.write().insert(owned(role), service);
@@ -58,21 +57,22 @@ impl Services {
         }
         match change {
             Change::Reset(all) => {
-                *self.known.write() = all.into_iter().map(|service| (key(&service), Arc::new(service))).collect();
+                *self.known.write() =
+                    all.into_iter().map(|service| (key(&service.metadata), Arc::new(service))).collect();
                 self.listed.cancel();
             }
             Change::Applied(service) => {
-                self.known.write().insert(key(&service), Arc::new(service));
+                self.known.write().insert(key(&service.metadata), Arc::new(service));
             }
             Change::Deleted(service) => {
-                self.known.write().remove(&key(&service));
+                self.known.write().remove(&key(&service.metadata));
             }
         }
         if let Some(api) = self.get(&owned(API_SERVICE)) {
             let list = api.metadata.annotations.as_ref().and_then(|all| all.get(DISABLED)).map_or("", String::as_str);
             // A later release may know more names.
             let now = Some(Disabled::union(&Vec::from_iter(list.split(',').filter_map(|name| name.parse().ok()))));
-            self.disabled_by_masters.send_if_modified(|known| std::mem::replace(known, now) != now);
+            send_if_changed(&self.disabled_by_masters, now);
         }
     }
 
@@ -149,6 +149,11 @@ fn owned((namespace, name): (&str, &str)) -> (String, String) {
 pub(crate) fn cluster_ips(service: Option<&Service>) -> Vec<IpAddr> {
     let addresses = service.and_then(|service| service.spec.as_ref()?.cluster_ips.as_ref());
     addresses.into_iter().flatten().filter_map(|address| address.parse().ok()).collect()
+}
+
+/// The namespace and the name of an object.
+pub(crate) fn key(metadata: &ObjectMeta) -> (String, String) {
+    (metadata.namespace.clone().unwrap_or_default(), metadata.name.clone().unwrap_or_default())
 }
 
 #[cfg(test)]

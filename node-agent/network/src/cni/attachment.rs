@@ -3,16 +3,16 @@
 //! A record has all that DEL needs, since the configuration and the flags may change. It is `ID.json` while a pod uses it, and
 //! `ID.pending` before and afterwards. It is synced, because the plugins' own records of addresses outlive a loss of power too.
 
-use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::fs;
+use std::io;
 use std::net::IpAddr;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use apimachinery::view::View as _;
 use k8s_openapi::api::core::v1::Pod;
-use linux::files::{ignore_missing, remove_all};
+use linux::files::{ignore_missing, remove_all, write_durably};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -21,6 +21,7 @@ use super::documents::{Address, Success};
 use super::invoke::{CONTAINER_ID, Call};
 use super::names;
 use crate::network::netns;
+use crate::record;
 
 const FORMAT: u32 = 20;
 const COMPLETE: &str = "json";
@@ -176,10 +177,9 @@ impl Records {
                 remove_all(&path)?;
                 continue;
             };
-            let known = serde_json::from_slice(&fs::read(&path)?).ok().filter(|it: &Attachment| it.format == FORMAT);
-            let why = "is damaged or of a later release: remove it, and recreate its pod";
-            found
-                .push((known.ok_or_else(|| io::Error::other(format!("{} {why}", path.display())))?, state == COMPLETE));
+            let is_known = |attachment: &Attachment| attachment.format == FORMAT;
+            let attachment = record::decode(&path, &fs::read(&path)?, is_known, "remove it, and recreate its pod")?;
+            found.push((attachment, state == COMPLETE));
         }
         Ok(found)
     }
@@ -190,14 +190,11 @@ impl Records {
         let write = move || {
             fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
             let temporary = path.with_extension("tmp");
-            let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-            let written = file.write_all(&bytes).and_then(|()| file.sync_all());
+            let written = write_durably(&path, &temporary, &bytes);
             if written.is_err() {
                 fs::remove_file(&temporary).ok();
             }
-            written?;
-            fs::rename(temporary, path)?;
-            File::open(dir)?.sync_all()
+            written
         };
         tokio::task::spawn_blocking(write).await?
     }

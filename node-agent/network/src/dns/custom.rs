@@ -7,7 +7,7 @@ use std::sync::Arc;
 use apimachinery::collect::CollectMap as _;
 use client::changes::Change;
 use client::event_recorder::Event;
-use client::{EventRecorder, HttpSource, Resource, Selection, Source as _, SourceEvent};
+use client::{EventRecorder, SourceEvent};
 use corefile::{CONFIG_MAP, Config, Data, Hosts, NAMESPACE};
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
@@ -17,6 +17,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use crate::events::about;
+use crate::lists::config_map_events;
 
 /// The ConfigMap's data.
 pub(super) type Entries = BTreeMap<String, String>;
@@ -44,9 +45,7 @@ impl Custom {
         lists: &dyn crate::lists::Lists,
         recorder: EventRecorder,
     ) -> BoxFuture<'static, ()> {
-        let maps = Selection::all(Resource::new("", "v1", "configmaps")).in_namespace(NAMESPACE);
-        let events = HttpSource::new(client).list_and_watch(maps.with_fields(format!("metadata.name={CONFIG_MAP}")));
-        let mut events = lists.record(CONFIG_MAP, events);
+        let mut events = lists.record(CONFIG_MAP, config_map_events(client, NAMESPACE, CONFIG_MAP));
         Box::pin(async move {
             while let Some(event) = events.next().await {
                 let object = match event {

@@ -260,8 +260,5 @@ async fn adopt(run_dir: &Path) -> Option<(Process, Vec<Sockets>)> {
 
 /// Stops the DNS process of the agent with this run directory, and removes its files.
 pub async fn clean_up(run_dir: &Path) -> io::Result<()> {
-    if let Ok((handle, _)) = helper_process::connect(run_dir, SOCKET).await {
-        handle.kill().await;
-    }
-    [SOCKET, LOG].iter().try_for_each(|name| linux::files::remove_all(&run_dir.join(name)))
+    helper_process::stop(run_dir, SOCKET, LOG).await
 }

@@ -13,6 +13,7 @@ use super::cidr::Cidr;
 use super::probe::{self, Outcome, Prober};
 use super::reconcile::{Path, Peer};
 use super::{NetworkError, PodNetwork, vxlan};
+use crate::tasks::blocking;
 
 /// What the pods of this node reach.
 #[derive(Debug, Serialize)]
@@ -128,7 +129,7 @@ impl PodNetwork {
     async fn firewalls(&self, own: Cidr) -> io::Result<Firewalls> {
         let others: Vec<Cidr> = self.probed_peers().into_iter().flatten().map(|peer| peer.cidr).collect();
         let prefix = self.prefix.clone();
-        tokio::task::spawn_blocking(move || Firewalls::find(prefix, own, &others)).await.map_err(io::Error::other)
+        blocking(move || Ok(Firewalls::find(prefix, own, &others))).await
     }
 }
 

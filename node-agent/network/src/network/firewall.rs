@@ -26,7 +26,8 @@ use super::netfilter::nf_tables::Batch;
 use super::netfilter::{Family, Socket};
 use super::wireguard::Filter;
 use super::{Settings, families, own_addresses, sysctl, veth, vxlan};
-use linux::files::write_atomically;
+use crate::record;
+use linux::files::{read_if_present, write_atomically};
 use rules::Rules;
 
 /// The format of `host-ports.json`.
@@ -137,17 +138,12 @@ impl Record {
 impl Firewall {
     pub(super) fn open(settings: &Settings, link_prefix: &str) -> io::Result<Self> {
         let path = settings.state_dir.join("host-ports.json");
-        let record = match std::fs::read(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        let is_known = |record: &Record| matches!(record.format, FORMAT | FORMAT_IPV6);
+        let fix = "remove it, and recreate the pods that have host ports";
+        let record = match read_if_present(&path)? {
             // The file is not synced: a power cut may leave it empty, and ends the pods too.
-            Ok(bytes) if !bytes.is_empty() => {
-                let known = serde_json::from_slice(&bytes)
-                    .ok()
-                    .filter(|record: &Record| matches!(record.format, FORMAT | FORMAT_IPV6));
-                let why = "is damaged or of a later release: remove it, and recreate the pods that have host ports";
-                known.ok_or_else(|| io::Error::other(format!("{} {why}", path.display())))?
-            }
-            Ok(_) | Err(_) => Record { format: FORMAT, pods: BTreeMap::new() },
+            Some(bytes) if !bytes.is_empty() => record::decode(&path, &bytes, is_known, fix)?,
+            Some(_) | None => Record { format: FORMAT, pods: BTreeMap::new() },
         };
         Ok(Self {
             table: format!("kontiki-pods-{}", veth::hex(&settings.agent, 4)),

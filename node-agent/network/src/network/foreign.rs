@@ -1,6 +1,5 @@
 //! What the pod network does for [`crate::cni`]: bare namespaces, the addresses that plugins gave, and its own link as a CNI result.
 
-use std::io;
 use std::net::IpAddr;
 use std::path::Path;
 
@@ -10,6 +9,7 @@ use tokio::sync::OwnedMutexGuard;
 use super::cidr::Cidr;
 use super::monitor::Health;
 use super::{NetworkError, PodNetwork, netns, routes, sysctl, veth};
+use crate::tasks::blocking;
 
 impl PodNetwork {
     /// Leaves the links, addresses and routes of pods to CNI plugins.
@@ -66,7 +66,7 @@ impl PodNetwork {
         }
         let (namespace, path) = (self.namespace(uid), self.namespace(uid));
         let create = move || netns::create(&path).and_then(|()| netns::within(&path, veth::pod_sysctls));
-        tokio::task::spawn_blocking(create).await.map_err(io::Error::other)??;
+        blocking(create).await?;
         let (pod, _connection) = super::netlink::within(&namespace).await?;
         super::netlink::set_up(&pod, "lo").await?;
         Ok(lock)

@@ -7,10 +7,7 @@ use k8s_openapi::api::core::v1::{ContainerPort, Pod};
 use serde::{Deserialize, Serialize};
 
 use super::netfilter::conntrack::Flow;
-
-const TCP: u8 = 6;
-const UDP: u8 = 17;
-const SCTP: u8 = 132;
+use crate::protocol::{UDP, protocol_number};
 
 /// A port of the node that a pod asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,12 +63,9 @@ fn listen_addresses(port: &ContainerPort, pod: &[IpAddr]) -> Result<Vec<IpAddr>,
 }
 
 fn parse(port: &ContainerPort, address: IpAddr, host_port: i32) -> Result<HostPort, String> {
-    let protocol = match port.protocol.as_deref().unwrap_or("TCP") {
-        "TCP" => TCP,
-        "UDP" => UDP,
-        "SCTP" => SCTP,
-        other => return Err(format!("protocol {other:?} is none of TCP, UDP and SCTP")),
-    };
+    let name = port.protocol.as_deref().unwrap_or("TCP");
+    let protocol =
+        protocol_number(Some(name)).ok_or_else(|| format!("protocol {name:?} is none of TCP, UDP and SCTP"))?;
     let number = |number: i32| u16::try_from(number).map_err(|_| format!("{number} is not a port number"));
     let listener = Listener { address, protocol, port: number(host_port)? };
     Ok(HostPort { listener, container_port: number(port.container_port)? })

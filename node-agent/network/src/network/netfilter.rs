@@ -110,3 +110,9 @@ impl Socket {
         }
     }
 }
+
+/// A port as a register holds it: in network byte order, and padded to four bytes.
+pub(crate) fn port_octets(port: u16) -> Vec<u8> {
+    let [high, low] = port.to_be_bytes();
+    vec![high, low, 0, 0]
+}

@@ -7,6 +7,7 @@ use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, Addres
 
 use super::cidr::{Cidr, stays_on_link};
 use super::{NetworkError, PodNetwork, own_addresses, veth};
+use crate::tasks::send_if_changed;
 
 impl PodNetwork {
     /// Opens node ports also at this machine's addresses in these networks.
@@ -45,7 +46,7 @@ impl PodNetwork {
             given => given,
         };
         let now: Vec<IpAddr> = [primary].into_iter().chain(second).collect();
-        self.node_ips.send_if_modified(|addresses| std::mem::replace(addresses, now) != *addresses);
+        send_if_changed(&self.node_ips, now);
         self.update_node_port_addresses();
         Ok(())
     }
@@ -58,7 +59,7 @@ impl PodNetwork {
         let is_selected = |address: &IpAddr| self.node_port_cidrs.iter().any(|cidr| cidr.contains(*address));
         let further = own_addresses().into_iter().filter(|address| !node.contains(address) && !stays_on_link(*address));
         let now = further.filter(is_selected).collect();
-        self.node_port_addresses.send_if_modified(|known| std::mem::replace(known, now) != *known);
+        send_if_changed(&self.node_port_addresses, now);
     }
 
     async fn find_second_address(&self) -> Result<Option<IpAddr>, NetworkError> {

@@ -10,7 +10,6 @@ use client::HttpSource;
 use client::changes::Change;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
-use http::{HeaderValue, Request};
 use k8s_openapi::api::core::v1::Node;
 use kontiki_api::node_network::{Encryption, RECORD, REPORT, Report, Setting};
 use kube::api::{Api, Patch, PatchParams};
@@ -25,6 +24,7 @@ use crate::network::places::{self, Place, Places};
 use crate::network::reconcile::{PeerCidrs, Topology};
 use crate::network::resync::Resync;
 use crate::network::wireguard::{self, Annotations, Mesh, News, Overlay};
+use crate::tasks::send_if_changed;
 
 /// Routes and firewall rules that someone removed are set again after this time.
 const RESYNC: Duration = Duration::from_secs(2);
@@ -57,12 +57,7 @@ pub struct Inputs {
 /// Where the Nodes come from. A node may not list them, but it may ask for this view: its own Node, and the pod CIDRs, internal
 /// addresses and records of the others.
 pub fn source(client: kube::Client) -> HttpSource {
-    let service = tower::service_fn(move |mut request: Request<kube::client::Body>| {
-        request.headers_mut().insert("kontiki-view", HeaderValue::from_static("routes"));
-        let client = client.clone();
-        async move { client.send(request).await }
-    });
-    HttpSource::new(kube::Client::new(service, "default"))
+    crate::lists::view_source(client, "routes")
 }
 
 /// Follows the Nodes until `shutdown`.
@@ -265,7 +260,7 @@ impl Follower {
                 tracing::warn!(problem, "the network between the nodes has a fault");
             }
         }
-        self.annotations.send_if_modified(|known| std::mem::replace(known, annotations) != *known);
+        send_if_changed(&self.annotations, annotations);
         result
     }
 }

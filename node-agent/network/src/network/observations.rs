@@ -9,6 +9,7 @@ use kontiki_api::node_loss::LOST_ANNOTATION;
 use tokio::sync::watch;
 
 use super::PodNetwork;
+use crate::tasks::send_if_changed;
 
 /// What the probes have shown, by the nodes' names. These are suspicions, on which nothing may be destroyed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -43,7 +44,7 @@ impl PodNetwork {
     }
 
     pub(crate) fn set_observations(&self, observations: Observations) {
-        self.observations.send_if_modified(|known| std::mem::replace(known, observations) != *known);
+        send_if_changed(&self.observations, observations);
     }
 
     /// Reads the verdicts from a change of the Nodes.

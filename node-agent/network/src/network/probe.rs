@@ -24,6 +24,7 @@ use super::cidr::Cidr;
 use super::netns::path;
 use super::routes::Table;
 use super::{NetworkError, PodNetwork, ipv4, netns, sysctl, veth};
+use crate::tasks::blocking;
 
 /// What the names of the two links derive from, in place of pod UIDs.
 pub(super) const LINKS: [&str; 2] = ["probe source", "probe target"];
@@ -86,8 +87,8 @@ impl Prober {
                 }
                 // Every node probes this one: the kernel must not ration its responses.
                 let create = || netns::unnamed(|| sysctl::ensure("icmp_ratemask", "0"));
-                let both = tokio::task::spawn_blocking(move || io::Result::Ok([create()?, create()?]));
-                Self { cidr, namespaces: both.await.map_err(io::Error::other)??, rationed: Mutex::default() }
+                let namespaces = blocking(move || Ok([create()?, create()?])).await?;
+                Self { cidr, namespaces, rationed: Mutex::default() }
             }
         };
         let prober = slot.insert(prober);
@@ -181,7 +182,7 @@ impl Prober {
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
         let open =
             move || netns::within(&path(&namespace), move || Ok(socket(AddressFamily::Inet, kind, flags, protocol)?));
-        let socket = tokio::task::spawn_blocking(open).await.map_err(io::Error::other)??;
+        let socket = blocking(open).await?;
         UdpSocket::from_std(socket.into())
     }
 }

@@ -17,6 +17,7 @@ use super::routes::{self, Hop, Hops, Table};
 use super::wireguard::{Overlay, PeerPath};
 use super::{NetworkError, PodNetwork, ipv4, netns, sysctl, veth, vxlan};
 use crate::network::PodRouting;
+use crate::tasks::send_if_changed;
 
 /// Pod CIDRs, each with its node's name and address: of the same family, if the node has one.
 pub(crate) type PeerCidrs = BTreeMap<Cidr, (String, IpAddr)>;
@@ -188,7 +189,7 @@ impl PodNetwork {
 
     pub(super) fn set_peer_cidrs(&self, peers: &PeerCidrs) {
         let cidrs = peers.iter().map(|(cidr, (_, address))| (*cidr, *address)).collect();
-        self.peer_cidrs.send_if_modified(|known| std::mem::replace(known, cidrs) != *known);
+        send_if_changed(&self.peer_cidrs, cidrs);
     }
 
     /// This node's end of the VXLAN tunnel, if it is to have the device.
@@ -326,7 +327,7 @@ impl PodNetwork {
             let Some(_lock) = self.locks.try_lock(uid) else { continue };
             let namespace = self.namespace(uid);
             let Some(addresses) = self.addresses(uid).filter(|_| netns::is_namespace(&namespace)) else { continue };
-            let link = veth::link_name(&self.prefix, uid);
+            let link = self.link_name(uid);
             if let Err(error) =
                 veth::reconnect_pod(&self.host, &link, &namespace, &addresses, self.pod_mtu(), self.source).await
             {

@@ -16,6 +16,7 @@ use super::cidr::Cidr;
 use super::routes::Table;
 use super::{NetworkError, PodNetwork, veth};
 use crate::lists::Lists;
+use crate::tasks::send_if_changed;
 
 const SERVICE_CIDRS: Resource = Resource::new("networking.k8s.io", "v1", "servicecidrs");
 /// The ranges are read this often, since more may be added.
@@ -64,7 +65,7 @@ impl PodNetwork {
         let Some(uplink) = self.uplink.as_ref().filter(|_| self.source.is_some()) else { return Ok(()) };
         let lacks_default = |cidr: &Cidr| !table.has_default_route(cidr.network());
         let is_needed = own.iter().any(lacks_default);
-        self.lacks_default_route.send_if_modified(|known| std::mem::replace(known, is_needed) != is_needed);
+        send_if_changed(&self.lacks_default_route, is_needed);
         table.remove_needless_service_routes(&self.host).await?;
         let ranges = self.service_ranges.lock().clone();
         let is_used = |range: &Cidr| own.iter().any(|own| own.network().is_ipv4() == range.network().is_ipv4());

@@ -10,6 +10,7 @@ use super::cidr::Cidr;
 use super::probe::Prober;
 use super::reconcile::{Path, Peer};
 use super::{NetworkError, PodNetwork, PodRouting, ipv4};
+use crate::tasks::send_if_changed;
 
 /// In the run directory: an empty file for each node address whose direct route has failed. So an agent's restart keeps the
 /// tunnels, and a reboot tries direct routes again.
@@ -77,7 +78,7 @@ impl PodNetwork {
             })
         };
         let targets = Targets { own, peers: peers.iter().filter_map(target).collect() };
-        self.targets.send_if_modified(|known| std::mem::replace(known, targets) != *known);
+        send_if_changed(&self.targets, targets);
     }
 
     /// The namespace at the second address of `own`. It is created or connected again if need be.

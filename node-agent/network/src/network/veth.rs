@@ -17,7 +17,9 @@ use netlink_packet_route::route::RouteScope;
 use rtnetlink::{Handle, LinkMessageBuilder, LinkUnspec, LinkVeth, NeighbourMessageBuilder, RouteMessageBuilder};
 use sha2::{Digest, Sha256};
 
+use super::netlink::{bring_up, find_link};
 use super::{NetworkError, ROUTE_PROTOCOL, netns, sysctl};
+use crate::tasks::blocking;
 
 /// The hardware address of every host end; pods know it as their gateway's.
 const HOST_MAC: [u8; 6] = [0xee; 6];
@@ -96,7 +98,7 @@ pub(super) async fn reconnect(
     node_ip: Option<IpAddr>,
 ) -> Result<(), NetworkError> {
     if let Some(index) = index_of(host.handle(), name).await? {
-        host.handle().link().set(LinkUnspec::new_with_ifindex(index).up().build()).execute().await?;
+        bring_up(host.handle(), index).await?;
     }
     connect(host, name, namespace, addresses, mtu, node_ip).await
 }
@@ -115,7 +117,7 @@ pub(super) async fn reconnect_pod(
         if let Some(own) = index_of(&pod, POD_LINK).await? {
             let held: Vec<_> = pod.address().dump().match_ifindex(own).execute().try_collect().await?;
             if held.iter().all(|address| address.header.scope != AddressScope::Universe) {
-                host.handle().link().set(LinkUnspec::new_with_ifindex(index).up().build()).execute().await?;
+                bring_up(host.handle(), index).await?;
                 return route_to(host, index, addresses, None, node_ip).await;
             }
         }
@@ -144,12 +146,7 @@ pub(crate) async fn links_with_prefix(host: &Host, prefix: &str) -> Result<Vec<S
 
 /// The index of a link, or `None` if there is none of that name.
 pub(crate) async fn index_of(handle: &Handle, name: &str) -> Result<Option<u32>, NetworkError> {
-    let mut links = handle.link().dump().match_name(name).execute();
-    match links.try_next().await {
-        Ok(link) => Ok(link.map(|link| link.header.index)),
-        Err(error) if is_errno(&error, nix::errno::Errno::ENODEV) => Ok(None),
-        Err(error) => Err(error.into()),
-    }
+    Ok(find_link(handle, name).await?.map(|link| link.header.index))
 }
 
 async fn create_pair(host: &Host, name: &str, namespace: &Path, mtu: u32) -> Result<u32, NetworkError> {
@@ -218,7 +215,7 @@ async fn configure_pod_side(namespace: &Path, addresses: &[IpAddr]) -> Result<Op
         });
     }
     let namespace = namespace.to_owned();
-    tokio::task::spawn_blocking(move || netns::within(&namespace, pod_sysctls)).await.map_err(io::Error::other)??;
+    blocking(move || netns::within(&namespace, pod_sysctls)).await?;
     Ok(mac)
 }
 

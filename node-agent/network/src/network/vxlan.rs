@@ -13,14 +13,14 @@ use linux::{
     netlink::{Host, assignments, is_errno},
 };
 use netlink_packet_route::AddressFamily;
-use netlink_packet_route::link::{InfoData, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
+use netlink_packet_route::link::{InfoData, InfoVxlan, LinkAttribute, LinkInfo, LinkMessage};
 use netlink_packet_route::neighbour::{
     NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState,
 };
 use nix::errno::Errno;
-use rtnetlink::{LinkUnspec, LinkVxlan, NeighbourMessageBuilder};
+use rtnetlink::{LinkVxlan, NeighbourMessageBuilder};
 
-use super::netlink::find_link;
+use super::netlink::{ensure_up, find_link};
 use super::{NetworkError, sysctl, veth};
 
 /// The UDP port: Linux's default, which flannel and k3s use too.
@@ -58,14 +58,12 @@ pub(super) struct Device<'a> {
 impl Device<'_> {
     /// Creates or repairs the device and its entries for `ends`, and returns its index.
     pub(super) async fn sync(&self, host: &Host, ends: &Ends) -> Result<u32, NetworkError> {
-        let link = match find_link(host, self.name).await? {
+        let link = match find_link(host.handle(), self.name).await? {
             Some(link) if self.matches(&link) => link,
             Some(_) | None => self.create(host).await?,
         };
         let index = link.header.index;
-        if !link.header.flags.contains(LinkFlags::Up) || !link.attributes.contains(&LinkAttribute::Mtu(self.mtu)) {
-            host.handle().link().set(LinkUnspec::new_with_ifindex(index).mtu(self.mtu).up().build()).execute().await?;
-        }
+        ensure_up(host.handle(), &link, self.mtu).await?;
         for address in [IpAddr::V4(self.address)].into_iter().chain(self.ipv6_address) {
             if assignments(host, address).await?.iter().all(|assignment| assignment.header.index != index) {
                 veth::add_address(host.handle(), index, address).await?;
@@ -122,7 +120,7 @@ impl Device<'_> {
         }
         host.handle().link().add(link.address(mac(self.address)).mtu(self.mtu).build()).execute().await?;
         let vanished = || io::Error::new(io::ErrorKind::NotFound, format!("link {} vanished", self.name));
-        Ok(find_link(host, self.name).await?.ok_or_else(vanished)?)
+        Ok(find_link(host.handle(), self.name).await?.ok_or_else(vanished)?)
     }
 }
 

@@ -14,11 +14,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::peer::Member;
-use super::policy::{Direction, PeerSelector, Policy, Port, Rule, TCP, UDP};
+use super::policy::{Direction, PeerSelector, Policy, Port, Rule};
 use crate::dns;
 use crate::network::netfilter::Family;
 use crate::network::netfilter::nf_tables::{Register, Step};
 use crate::network::veth::hex;
+use crate::protocol::{TCP, UDP};
 
 const R0: Register = Register(0);
 /// A chain's name has at most 255 bytes; it shows this much of a policy's name.

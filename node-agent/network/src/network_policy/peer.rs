@@ -1,6 +1,6 @@
 //! What policies can see of a pod.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use apimachinery::facts::pod::is_terminal;
 use client::pod;
 use k8s_openapi::api::core::v1::Pod;
 
-use super::policy::protocol_number;
+use crate::protocol::protocol_number;
 
 /// The labels of a pod or a namespace.
 pub(super) type Labels = BTreeMap<String, String>;
@@ -80,4 +80,21 @@ impl OwnPod {
 pub(super) struct Member {
     pub(super) pod: Arc<Peer>,
     pub(super) namespace_labels: Option<Arc<Labels>>,
+}
+
+/// Applies `changes` to `known`, and returns the members that left and those that came. A changed member is in both.
+pub(super) fn update_members(
+    known: &mut HashMap<String, Member>,
+    changes: &[(String, Option<Member>)],
+) -> (Vec<Member>, Vec<Member>) {
+    let mut left = Vec::new();
+    let mut came = Vec::new();
+    for (uid, new) in changes {
+        if known.get(uid) != new.as_ref() {
+            left.extend(known.remove(uid));
+            came.extend(new.clone());
+            known.extend(new.clone().map(|new| (uid.clone(), new)));
+        }
+    }
+    (left, came)
 }

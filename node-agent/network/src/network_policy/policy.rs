@@ -9,10 +9,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1 as meta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::peer::{Labels, Member};
+use crate::protocol::protocol_number;
 
-pub(super) const TCP: u8 = 6;
-pub(super) const UDP: u8 = 17;
-const SCTP: u8 = 132;
 /// The rules, selector peers and ports of one policy. Each may need a set, and the kernel finds sets by a linear search.
 const ENTRIES_MAX: usize = 2000;
 /// The labels, expressions and values of its peers' selectors. Every pod of the cluster is compared with each.
@@ -200,16 +198,6 @@ impl PeerSelector {
 
 pub(super) fn has_labels(selector: &LabelSelector, labels: &Labels) -> bool {
     selector.matches(|key| labels.get(key).map(String::as_str))
-}
-
-/// The default is TCP.
-pub(super) fn protocol_number(name: Option<&str>) -> Option<u8> {
-    match name {
-        None | Some("TCP") => Some(TCP),
-        Some("UDP") => Some(UDP),
-        Some("SCTP") => Some(SCTP),
-        Some(_) => None,
-    }
 }
 
 fn terms(selector: &meta::LabelSelector) -> usize {

@@ -8,7 +8,7 @@ use client::changes::Change;
 
 use super::breadth::{self, Breadth};
 use super::chains::{Chain, Dns};
-use super::peer::{Labels, Member, OwnPod, Peer};
+use super::peer::{Labels, Member, OwnPod, Peer, update_members};
 use super::policy::{Direction, Policy, has_labels};
 use super::table::{Changes, Subject};
 use super::watches::Snapshot;
@@ -284,14 +284,7 @@ impl State {
 
     /// Finds the policies that these changes of pods take over the limit, or back below it.
     fn measure_policies(&mut self, members: &[(String, Option<Member>)]) {
-        let (mut left, mut came) = (Vec::new(), Vec::new());
-        for (uid, new) in members {
-            if self.counted.get(uid) != new.as_ref() {
-                left.extend(self.counted.remove(uid));
-                came.extend(new.clone());
-                self.counted.extend(new.clone().map(|new| (uid.clone(), new)));
-            }
-        }
+        let (left, came) = update_members(&mut self.counted, members);
         // This compiles the policies that are about to be loaded.
         for uid in &self.changed_subjects {
             self.subject(uid);

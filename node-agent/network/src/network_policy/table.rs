@@ -9,9 +9,9 @@ use std::sync::Arc;
 use apimachinery::collect::CollectMap as _;
 
 use super::chains::{Chain, Content, Element, Set};
-use super::peer::Member;
+use super::peer::{Member, update_members};
 use crate::network::netfilter::nf_tables::{Batch, Hook, Part, Register, Step, Value, Values};
-use crate::network::netfilter::{Family, octets};
+use crate::network::netfilter::{Family, octets, port_octets};
 
 /// For each direction, the map from an isolated pod's link to its chain.
 const ISOLATED: [&str; 2] = ["ingress-pods", "egress-pods"];
@@ -102,7 +102,7 @@ impl Table {
 
     /// Takes over the changes, and adds to `batch` what does the same in the kernel.
     pub(super) fn apply(&mut self, changes: &Changes, batch: &mut Batch) {
-        let (left, came) = self.take_members(&changes.members);
+        let (left, came) = update_members(&mut self.members, &changes.members);
         let mut unused = Vec::new();
         for (uid, new) in &changes.subjects {
             if self.subjects.get(uid).map(Subject::names) == new.as_ref().map(Subject::names) {
@@ -168,19 +168,6 @@ impl Table {
         batch.expect(self.rules, counts);
     }
 
-    /// Returns the former and the new versions of the pods that have changed.
-    fn take_members<'a>(&mut self, members: &'a [(String, Option<Member>)]) -> (Vec<Member>, Vec<&'a Member>) {
-        let (mut left, mut came): (Vec<Member>, Vec<&Member>) = (Vec::new(), Vec::new());
-        for (uid, new) in members {
-            if self.members.get(uid) != new.as_ref() {
-                left.extend(self.members.remove(uid));
-                came.extend(new.as_ref());
-                self.members.extend(new.clone().map(|new| (uid.clone(), new)));
-            }
-        }
-        (left, came)
-    }
-
     fn acquire(&mut self, chain: &Chain, batch: &mut Batch) {
         if let Some(users) = self.chains.get_mut(&chain.name) {
             *users += 1;
@@ -243,14 +230,14 @@ impl FilledSet {
             }
         }
         let mut filled = Self { set: set.clone(), users: 0, is_new: true, elements: BTreeMap::new() };
-        filled.update(&[], &members.values().collect::<Vec<_>>(), batch);
+        filled.update(&[], members.values(), batch);
         filled
     }
 
-    fn update(&mut self, left: &[Member], came: &[&Member], batch: &mut Batch) {
+    fn update<'a>(&mut self, left: &[Member], came: impl IntoIterator<Item = &'a Member>, batch: &mut Batch) {
         let (mut added, mut removed) = (Vec::new(), Vec::new());
         // Additions first: the count of an element that stays never reaches zero.
-        for element in came.iter().flat_map(|member| self.set.elements(member)) {
+        for element in came.into_iter().flat_map(|member| self.set.elements(member)) {
             let count = self.elements.entry(element).or_default();
             *count += 1;
             if *count == 1 {
@@ -280,7 +267,7 @@ impl FilledSet {
 fn keys(elements: &[Element], family: Family) -> Vec<Vec<u8>> {
     let key = |(address, port): &Element| {
         let mut key = octets(*address);
-        key.extend(port.iter().flat_map(|port| (u32::from(*port) << 16).to_be_bytes()));
+        key.extend(port.iter().copied().flat_map(port_octets));
         key
     };
     elements.iter().filter(|(address, _)| Family::of(*address) == family).map(key).collect()

@@ -9,17 +9,17 @@ use std::time::Duration;
 use apimachinery::collect::CollectMap as _;
 use apimachinery::stored::StoredObject;
 use client::changes::Change;
-use client::{HttpSource, Resource, Selection, Source, SourceEvent, decode};
+use client::{Resource, Selection, Source, SourceEvent, decode};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
-use http::{HeaderValue, Request, header};
+use http::{Request, header};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use serde::Deserialize;
 
 use super::enforcer::Input;
 use super::peer::{Labels, Peer};
 use super::policy::Policy;
-use crate::lists::Lists;
+use crate::lists::{Lists, view_source};
 
 const POLICIES: Resource = Resource::new("networking.k8s.io", "v1", "networkpolicies");
 const NAMESPACES: Resource = Resource::new("", "v1", "namespaces");
@@ -103,13 +103,7 @@ impl Watches {
     }
 
     fn follow(&self, resource: Resource, input: fn(SourceEvent) -> Option<Input>) -> BoxStream<'static, Input> {
-        let client = self.client.clone();
-        let service = tower::service_fn(move |mut request: Request<kube::client::Body>| {
-            request.headers_mut().insert("kontiki-view", HeaderValue::from_static("policy"));
-            let client = client.clone();
-            async move { client.send(request).await }
-        });
-        let source = HttpSource::new(kube::Client::new(service, "default"));
+        let source = view_source(self.client.clone(), "policy");
         let events = self.lists.record(&resource.plural, source.list_and_watch(Selection::all(resource.clone())));
         events.filter_map(move |event| std::future::ready(input(event))).boxed()
     }

@@ -9,6 +9,7 @@ use super::message::{Message, Token};
 use crate::network::cidr::Cidr;
 use crate::network::targets::Target;
 use crate::network::{NetworkError, PodNetwork, netns, vxlan};
+use crate::tasks::blocking;
 
 /// It is open only in the probe namespace, which is reached like a pod.
 const PORT: u16 = 33436;
@@ -44,8 +45,7 @@ impl Sockets {
             messages.set_nonblocking(true)?;
             Ok((echoes.into(), messages))
         };
-        let opened = tokio::task::spawn_blocking(move || netns::within(&netns::path(&namespace), open));
-        let (echoes, messages) = opened.await.map_err(io::Error::other)??;
+        let (echoes, messages) = blocking(move || netns::within(&netns::path(&namespace), open)).await?;
         let node = network.node_addresses().into_iter().find(IpAddr::is_ipv4).unwrap_or(Ipv4Addr::UNSPECIFIED.into());
         Ok(Self { address, echoes, messages: tokio::net::UdpSocket::from_std(messages)?, node })
     }

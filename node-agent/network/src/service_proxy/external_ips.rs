@@ -3,13 +3,13 @@
 //! Only a machine knows which ports its programs listen on, so no other translates its address.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
 use apimachinery::cidr::Cidr;
 use rustix::io::Errno;
-use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt};
 
-use super::frontends::{Frontend, Protocol};
+use super::frontends::Frontend;
+use crate::protocol::try_bind;
 
 /// What external IPs leave alone, beside the sockets of this machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -25,22 +25,10 @@ impl Protected {
         if self.ranges.iter().any(|range| range.contains(frontend.address)) {
             return true;
         }
-        match probe(frontend) {
+        match try_bind(frontend.address, frontend.protocol.0, frontend.port) {
             Ok(()) => false,
             Err(Errno::ADDRINUSE) => true,
             Err(_) => self.machines.contains(&frontend.address),
         }
     }
-}
-
-/// Succeeds if the address is this machine's and no socket has the port.
-fn probe(&Frontend { address, protocol, port }: &Frontend) -> Result<(), Errno> {
-    let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
-    let is_tcp = protocol == Protocol::TCP;
-    let kind = if is_tcp { SocketType::STREAM } else { SocketType::DGRAM };
-    let socket = socket_with(family, kind, SocketFlags::CLOEXEC, None)?;
-    // With it, only a listening TCP socket is in the way.
-    sockopt::set_socket_reuseaddr(&socket, is_tcp)?;
-    // An SCTP socket would load a kernel module, so only the address is tried.
-    bind(&socket, &SocketAddr::new(address, if is_tcp || protocol == Protocol::UDP { port } else { 0 }))
 }

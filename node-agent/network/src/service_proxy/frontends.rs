@@ -18,6 +18,7 @@ use crate::dns;
 use crate::load_balancer::Exposure;
 use crate::network::cidr::stays_on_link;
 use crate::network::netfilter::Family;
+use crate::protocol::{TCP, UDP, protocol_number};
 
 /// The node as a place of endpoints.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -62,17 +63,11 @@ impl Place {
 pub(crate) struct Protocol(pub(crate) u8);
 
 impl Protocol {
-    pub(crate) const TCP: Self = Self(6);
-    pub(crate) const UDP: Self = Self(17);
-    const SCTP: Self = Self(132);
+    pub(crate) const TCP: Self = Self(TCP);
+    pub(crate) const UDP: Self = Self(UDP);
 
     fn of(name: Option<&str>) -> Option<Self> {
-        match name.unwrap_or("TCP") {
-            "TCP" => Some(Self::TCP),
-            "UDP" => Some(Self::UDP),
-            "SCTP" => Some(Self::SCTP),
-            _ => None,
-        }
+        protocol_number(name).map(Self)
     }
 }
 

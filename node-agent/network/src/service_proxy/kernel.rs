@@ -20,6 +20,7 @@ use crate::network::families;
 use crate::network::netfilter::conntrack::Flow;
 use crate::network::netfilter::nf_tables::Batch;
 use crate::network::netfilter::{Family, Socket};
+use crate::tasks::blocking;
 
 /// A search for unanswered connections walks the kernel's whole table, so the removals of this time share one. It comes before TCP
 /// repeats its first packet, after a second.
@@ -107,7 +108,7 @@ pub(super) fn discard(socket: &mut Socket, family: Family, name: &str) -> io::Re
 impl Filter for Kernel {
     async fn sync(&mut self, _known: &Known, update: Update, check: bool) -> io::Result<()> {
         let state = self.state.clone();
-        let due = spawn_blocking(move || state.lock().sync(&update, check)).await.map_err(io::Error::other)??;
+        let due = blocking(move || state.lock().sync(&update, check)).await?;
         self.postponed_search =
             due.map(|due| AbortOnDropHandle::new(tokio::spawn(search_at(due, self.state.clone()).boxed())));
         Ok(())

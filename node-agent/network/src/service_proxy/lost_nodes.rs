@@ -7,12 +7,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use tokio::task::spawn_blocking;
-
 use super::reset::{self, Connections};
 use crate::network::PodNetwork;
 use crate::network::observations::LostNode;
 use crate::network::peer_health::Reach;
+use crate::tasks::blocking;
 
 /// Each step is repeated, because the kernel rations the acknowledgements that it relies on.
 const ROUNDS: u32 = 3;
@@ -93,7 +92,7 @@ async fn notify_far_ends(back: &mut [(&LostNode, &mut Outage)]) {
 
 /// Runs a blocking step, and logs its failure.
 async fn attempt<T: Default + Send + 'static>(step: impl FnOnce() -> io::Result<T> + Send + 'static) -> T {
-    spawn_blocking(step).await.map_err(io::Error::other).flatten().unwrap_or_else(|error| {
+    blocking(step).await.unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot reset the connections with a lost node, so they have to time out");
         T::default()
     })

@@ -14,14 +14,13 @@ use linux::announce::checksum;
 use parking_lot::Mutex;
 use rustix::net::{AddressFamily, SendFlags, SocketFlags, SocketType, ipproto};
 
-use super::frontends::Protocol;
 use super::kernel::{discard, resetting};
 use crate::network::netfilter::conntrack::Flow;
 use crate::network::netfilter::nf_tables::{Batch, Hook, Register, Step};
 use crate::network::netfilter::{Family, Socket, octets};
 use crate::network::{cidr::Cidr, families, observations::LostNode};
+use crate::protocol::TCP;
 
-const TCP: u8 = Protocol::TCP.0;
 /// How long the table waits for the acknowledgements.
 const WAIT: Duration = Duration::from_millis(50);
 /// All calls use the same table.

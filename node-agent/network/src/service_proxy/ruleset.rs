@@ -24,7 +24,8 @@ use super::frontends::{Backends, Endpoints, Frontend, Protocol};
 use super::links::Links;
 use crate::network::iptables::SERVICE_MARK;
 use crate::network::netfilter::nf_tables::{Batch, Hook, Part, Register, Step, Value, Values};
-use crate::network::netfilter::{Family, octets};
+use crate::network::netfilter::{Family, octets, port_octets};
+use crate::network::veth::hex;
 
 /// Addresses that only Services have.
 const ADDRESSES: &str = "addresses";
@@ -104,9 +105,7 @@ impl Shared {
             Self::Ids(scope, count) => scope.name(&format!("ids-{count}")),
             Self::Sticky(scope, count, seconds) => scope.name(&format!("sticky-{count}-{seconds}")),
             Self::Sources(ranges, chain) => {
-                let digest = Sha256::digest(format!("{ranges:?}").as_bytes());
-                let hex: String = digest.iter().take(16).map(|byte| format!("{byte:02x}")).collect();
-                format!("sources-{hex}-{chain}")
+                format!("sources-{}-{chain}", hex(&format!("{ranges:?}"), 16))
             }
         }
     }
@@ -148,7 +147,7 @@ struct Content {
 
 impl Content {
     fn add_frontend(&mut self, frontend: &Frontend, backends: &Backends) {
-        let key = [octets(frontend.address), vec![frontend.protocol.0, 0, 0, 0], port(frontend.port)].concat();
+        let key = [octets(frontend.address), vec![frontend.protocol.0, 0, 0, 0], port_octets(frontend.port)].concat();
         if backends.masquerade {
             self.put(MASQUERADE, key.clone(), Value::None);
         } else if backends.claim != Claim::Address {
@@ -179,7 +178,7 @@ impl Content {
         let count = u32::try_from(endpoints.len()).unwrap_or(u32::MAX);
         let numbered = |number: u32| [key, number.to_ne_bytes().as_slice()].concat();
         let endpoints =
-            (0_u32..).zip(endpoints.iter().map(|(address, number)| [octets(*address), port(*number)].concat()));
+            (0_u32..).zip(endpoints.iter().map(|(address, number)| [octets(*address), port_octets(*number)].concat()));
         let Some(seconds) = sticky_seconds else {
             let map = self.share(Shared::Endpoints(scope, count));
             endpoints.for_each(|(number, endpoint)| self.put(&map, numbered(number), Value::Bytes(endpoint)));
@@ -318,12 +317,6 @@ impl Ruleset {
         self.roles.iter().for_each(|role| content.add_role(*role));
         content
     }
-}
-
-/// A port fills the first half of a register.
-fn port(number: u16) -> Vec<u8> {
-    let [high, low] = number.to_be_bytes();
-    vec![high, low, 0, 0]
 }
 
 /// The sets, chains and rules that are there whatever the Services are.

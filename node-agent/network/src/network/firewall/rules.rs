@@ -10,7 +10,7 @@ use crate::network::cidr::Cidr;
 use crate::network::host_ports::Targets;
 use crate::network::iptables::SERVICE_MARK;
 use crate::network::netfilter::nf_tables::{Batch, Hook, Part, Register, Step, Value, Values};
-use crate::network::netfilter::{Family, octets};
+use crate::network::netfilter::{Family, octets, port_octets};
 use crate::network::vxlan;
 
 /// Host ports with a `hostIP`: address, protocol and port to the pod's address and port.
@@ -135,8 +135,8 @@ impl Rules {
     fn publish(&self, family: Family, batch: &mut Batch) {
         let [mut one, mut any, mut hairpin] = [(); 3].map(|()| BTreeMap::new());
         for (listener, (address, port)) in self.host_ports.iter().filter(|(at, _)| Family::of(at.address) == family) {
-            let key = [vec![listener.protocol, 0, 0, 0], register(listener.port)].concat();
-            let target = Value::Bytes([octets(*address), register(*port)].concat());
+            let key = [vec![listener.protocol, 0, 0, 0], port_octets(listener.port)].concat();
+            let target = Value::Bytes([octets(*address), port_octets(*port)].concat());
             match listener.address.is_unspecified() {
                 true => any.insert(key, target),
                 false => one.insert([octets(listener.address), key].concat(), target),
@@ -223,10 +223,4 @@ fn multicast(family: Family) -> Step {
         Family::V4 => Step::Within(R0, Ipv4Addr::new(224, 0, 0, 0).into(), 4),
         Family::V6 => Step::Within(R0, Ipv6Addr::new(0xff00, 0, 0, 0, 0, 0, 0, 0).into(), 8),
     }
-}
-
-/// A port fills the first half of a register.
-fn register(port: u16) -> Vec<u8> {
-    let [high, low] = port.to_be_bytes();
-    vec![high, low, 0, 0]
 }

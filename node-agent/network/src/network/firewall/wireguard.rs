@@ -11,13 +11,13 @@ use crate::network::iptables::SERVICE_MARK;
 use crate::network::netfilter::Family;
 use crate::network::netfilter::nf_tables::{Batch, Hook, Part, Register, Step, Values};
 use crate::network::wireguard::{DEVICE_PREFIX, INNER, TRANSIT};
+use crate::protocol::UDP;
 
 /// All pod CIDRs.
 const PODS: &str = "pod-ranges";
 /// Those that only WireGuard may lead to.
 const TUNNEL_ONLY: &str = "tunnel-only-ranges";
 const R0: Register = Register(0);
-const UDP: u8 = 17;
 
 /// Adds them to the table of one family, if the node runs WireGuard.
 pub(super) fn add(batch: &mut Batch, family: Family, ranges: &Ranges, link_prefix: &str) {

@@ -9,9 +9,11 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use linux::files::{ignore_missing, remove_all, write_atomically};
+use linux::files::{ignore_missing, read_if_present, remove_all, write_atomically};
 use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
+
+use crate::record;
 
 const FORMAT: u32 = 1;
 const SETTINGS: &str = "/proc/sys/net/ipv4/conf";
@@ -44,16 +46,10 @@ impl Forwarding {
     pub(super) fn lock(run_dir: &Path) -> io::Result<Self> {
         let lock = Flock::lock(File::open(run_dir)?, FlockArg::LockExclusive).map_err(|(_, errno)| errno)?;
         let path = path(run_dir)?;
-        let record = match fs::read(&path) {
-            Ok(bytes) => {
-                let known = serde_json::from_slice(&bytes).ok().filter(|record: &Record| record.format == FORMAT);
-                let why = "is damaged or of a later release: take that release's clusters down, or remove it";
-                known.ok_or_else(|| io::Error::other(format!("{} {why}", path.display())))?
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                Record { format: FORMAT, gateways: BTreeSet::new(), enabled: BTreeSet::new() }
-            }
-            Err(error) => return Err(error),
+        let fix = "take that release's clusters down, or remove it";
+        let record = match read_if_present(&path)? {
+            Some(bytes) => record::decode(&path, &bytes, |record: &Record| record.format == FORMAT, fix)?,
+            None => Record { format: FORMAT, gateways: BTreeSet::new(), enabled: BTreeSet::new() },
         };
         Ok(Self { path, record, _lock: lock })
     }

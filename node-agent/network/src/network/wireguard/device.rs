@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use linux::netlink::is_errno;
 use netlink_packet_route::address::{AddressAttribute, AddressMessage, AddressScope};
-use netlink_packet_route::link::{InfoKind, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
+use netlink_packet_route::link::{InfoKind, LinkAttribute, LinkInfo, LinkMessage};
 use nix::errno::Errno;
 use node_agent_wireguard::config::{Change, State};
 use node_agent_wireguard::kernel;
 use node_agent_wireguard::userspace::{Request, Response};
-use rtnetlink::{LinkUnspec, LinkWireguard};
+use rtnetlink::LinkWireguard;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -49,7 +49,7 @@ pub(super) struct Process {
 impl Device {
     pub(super) async fn open(network: &PodNetwork, id: Id, options: &Options) -> Result<Self, NetworkError> {
         let (name, wanted) = (id.name(), options.implementation);
-        let is_kernel = match netlink::find_link(&network.host, &name).await?.as_ref().map(is_kernels) {
+        let is_kernel = match netlink::find_link(network.host.handle(), &name).await?.as_ref().map(is_kernels) {
             Some(true) if wanted != Implementation::Userspace => true,
             Some(false) if wanted != Implementation::Kernel => false,
             _ => {
@@ -158,10 +158,7 @@ fn log(device: &str) -> String {
 }
 
 async fn stop(run_dir: &Path, device: &str) -> io::Result<()> {
-    if let Ok((process, _)) = connect(run_dir, &socket(device)).await {
-        process.kill().await;
-    }
-    [socket(device), log(device)].iter().try_for_each(|name| linux::files::remove_all(&run_dir.join(name)))
+    helper_process::stop(run_dir, &socket(device), &log(device)).await
 }
 
 fn is_kernels(link: &LinkMessage) -> bool {
@@ -205,11 +202,9 @@ pub(super) async fn sync_link(
     inner: &BTreeSet<IpAddr>,
 ) -> Result<u32, NetworkError> {
     let (host, handle) = (&network.host, network.host.handle());
-    let link = netlink::find_link(host, name).await?.ok_or_else(|| io::Error::other("its link has vanished"))?;
+    let link = netlink::find_link(handle, name).await?.ok_or_else(|| io::Error::other("its link has vanished"))?;
     let index = link.header.index;
-    if !link.header.flags.contains(LinkFlags::Up) || !link.attributes.contains(&LinkAttribute::Mtu(mtu)) {
-        handle.link().set(LinkUnspec::new_with_ifindex(index).mtu(mtu).up().build()).execute().await?;
-    }
+    netlink::ensure_up(handle, &link, mtu).await?;
     let present = host.list(|handle| handle.address().dump().match_ifindex(index).execute()).await?;
     let has = |wanted: &IpAddr| present.iter().any(|message| address_of(message) == Some(*wanted));
     for address in ends.iter().filter(|address| !has(address)) {

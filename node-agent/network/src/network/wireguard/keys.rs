@@ -1,7 +1,6 @@
 //! A node's private keys and what it last knew of the cluster, on its disk, for a start without a master.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::io;
 use std::path::Path;
 
@@ -11,6 +10,7 @@ use node_agent_wireguard::config::PrivateKey;
 use serde::{Deserialize, Serialize};
 
 use super::layout;
+use crate::record;
 
 const FILE: &str = "wireguard.json";
 const FORMAT: u32 = 6;
@@ -55,13 +55,9 @@ impl Stored {
     /// `None` if there is no file.
     pub(super) fn load(state_dir: &Path) -> io::Result<Option<Self>> {
         let path = state_dir.join(FILE);
-        let bytes = match fs::read(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            bytes => bytes?,
-        };
-        let known = serde_json::from_slice(&bytes).ok().filter(|stored: &Self| stored.format == FORMAT);
-        let why = "is damaged or of a later release: remove it, and the node makes new keys";
-        known.map(Some).ok_or_else(|| io::Error::other(format!("{} {why}", path.display())))
+        let Some(bytes) = files::read_if_present(&path)? else { return Ok(None) };
+        let fix = "remove it, and the node makes new keys";
+        record::decode(&path, &bytes, |stored: &Self| stored.format == FORMAT, fix).map(Some)
     }
 
     pub(super) fn save(&self, state_dir: &Path) -> io::Result<()> {
@@ -105,6 +101,8 @@ pub fn forget_keys(state_dir: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use kontiki_api::node_network::Encryption;
     use testing::fixtures::{Release, assert_kept};
 

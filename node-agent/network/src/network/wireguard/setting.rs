@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-use client::{HttpSource, Resource, Selection, Source as _, SourceEvent};
+use client::SourceEvent;
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kontiki_api::node_network::{CONFIG_MAP, Encryption, NAMESPACE, POD_RANGES_PATH, Setting};
 use kube::Api;
 use tokio::time::{sleep, timeout};
+
+use crate::lists::config_map_events;
 
 const RANGES_TRIES: usize = 6;
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -67,8 +69,6 @@ async fn ranges(client: kube::Client) -> Option<News> {
 }
 
 fn settings(client: kube::Client) -> BoxStream<'static, Setting> {
-    let maps = Selection::all(Resource::new("", "v1", "configmaps")).in_namespace(NAMESPACE);
-    let selection = maps.with_fields(format!("metadata.name={CONFIG_MAP}"));
     let setting = |event: SourceEvent| {
         let object = match event {
             SourceEvent::Reset(all, _) => all.into_iter().find(|object| *object.header().name == *CONFIG_MAP),
@@ -78,8 +78,5 @@ fn settings(client: kube::Client) -> BoxStream<'static, Setting> {
         };
         object.map_or_else(|| Some(Setting::default()), |object| read(&client::decode::decode(object.json()).ok()?))
     };
-    HttpSource::new(client)
-        .list_and_watch(selection)
-        .filter_map(move |event| std::future::ready(setting(event)))
-        .boxed()
+    config_map_events(client, NAMESPACE, CONFIG_MAP).filter_map(move |event| std::future::ready(setting(event))).boxed()
 }

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use super::family_number;
 use crate::network::netfilter::message::Message;
 use crate::network::netfilter::{Family, octets};
+use crate::protocol::{TCP, UDP};
 
 /// `NFT_JUMP` and `NFT_GOTO`.
 const JUMP: i32 = -3;
@@ -19,9 +20,7 @@ const ACCEPT: u32 = 1;
 const MARK: u32 = 3;
 const INPUT_NAME: u32 = 6;
 const OUTPUT_NAME: u32 = 7;
-/// `IPPROTO_TCP`, `IPPROTO_UDP` and `IPPROTO_ICMPV6`.
-const TCP: u8 = 6;
-const UDP: u8 = 17;
+/// `IPPROTO_ICMPV6`.
 const ICMPV6: u8 = 58;
 /// `NFT_CMP_EQ`, `NFT_CMP_NEQ`, `NFT_CMP_LTE` and `NFT_CMP_GTE`.
 const EQUAL: u32 = 0;
@@ -178,13 +177,13 @@ impl Step {
             Self::Unreachable => reject(message, 0, if family == Family::V4 { 3 } else { 4 }),
             Self::Within(register, network, prefix) => within(message, *register, *network, *prefix),
             Self::Network(register, prefix) => keep_prefix(message, *register, family, *prefix),
-            Self::FromInterfaces(prefix) => input_name(message, prefix.as_bytes()),
+            Self::FromInterfaces(prefix) => meta_is(message, INPUT_NAME, prefix.as_bytes()),
             Self::NotFromInterfaces(prefix) => {
                 meta(message, INPUT_NAME, Register(0));
                 compare(message, Register(0), UNEQUAL, prefix.as_bytes());
             }
-            Self::FromInterface(name) => input_name(message, format!("{name:\0<16}").as_bytes()),
-            Self::ToInterface(name) => output_name(message, format!("{name:\0<16}").as_bytes()),
+            Self::FromInterface(name) => meta_is(message, INPUT_NAME, format!("{name:\0<16}").as_bytes()),
+            Self::ToInterface(name) => meta_is(message, OUTPUT_NAME, format!("{name:\0<16}").as_bytes()),
             Self::Vxlan(port, identifier) => vxlan(message, *port, *identifier),
             // The output interface (1) for the source address (1) and the input interface (8); 0 without a route.
             Self::Spoofed(by) => route(message, 1, 1 | 8, *by, 0),
@@ -201,17 +200,17 @@ impl Step {
             Self::Untrack => expression(message, "notrack", |_| {}),
             Self::Accept => decide(message, ACCEPT),
             Self::Drop => decide(message, DROP),
-            Self::Version(version) => meta_is(message, 15, family_number(*version)),
+            Self::Version(version) => meta_is(message, 15, &[family_number(*version)]),
             Self::InputName(to) => meta(message, INPUT_NAME, *to),
             Self::OutputName(to) => meta(message, OUTPUT_NAME, *to),
-            Self::IsProtocol(protocol) => meta_is(message, 16, *protocol),
+            Self::IsProtocol(protocol) => meta_is(message, 16, &[*protocol]),
             Self::Ports(first, last) => transport_between(message, 2, &first.to_be_bytes(), &last.to_be_bytes()),
             Self::NeighbourDiscovery => {
-                meta_is(message, 16, ICMPV6);
+                meta_is(message, 16, &[ICMPV6]);
                 transport_between(message, 0, &[135], &[136]);
             }
             Self::Count => expression(message, "counter", |_| {}),
-            Self::ToInterfaces(prefix) => output_name(message, prefix.as_bytes()),
+            Self::ToInterfaces(prefix) => meta_is(message, OUTPUT_NAME, prefix.as_bytes()),
             Self::Marked(bits) => marked(message, *bits),
             Self::TranslateSource(address) => translate_source(message, *address),
             Self::ClampSegmentSize => clamp_segment_size(message),
@@ -281,10 +280,10 @@ fn compare(message: &mut Message, register: Register, operation: u32, value: &[u
     });
 }
 
-/// Holds when a property of the packet, one byte long, has this value.
-fn meta_is(message: &mut Message, key: u32, value: u8) {
+/// Holds when a property of the packet begins with these bytes.
+fn meta_is(message: &mut Message, key: u32, value: &[u8]) {
     meta(message, key, Register(0));
-    compare(message, Register(0), EQUAL, &[value]);
+    compare(message, Register(0), EQUAL, value);
 }
 
 /// Holds when a field of the transport header is in a range, both ends included.
@@ -351,7 +350,7 @@ fn marked(message: &mut Message, bits: u32) {
 fn clamp_segment_size(message: &mut Message) {
     let by = Register(0);
     let numbers = |message: &mut Message, all: &[(u16, u32)]| all.iter().for_each(|it| message.number(it.0, it.1));
-    meta_is(message, 16, TCP);
+    meta_is(message, 16, &[TCP]);
     payload(message, 2, 13, 1, by);
     bitwise(message, by, &[2], &[0]);
     compare(message, by, UNEQUAL, &[0]);
@@ -374,21 +373,10 @@ fn enter(message: &mut Message, code: i32, chain: &str) {
     });
 }
 
-fn input_name(message: &mut Message, start: &[u8]) {
-    meta(message, INPUT_NAME, Register(0));
-    compare(message, Register(0), EQUAL, start);
-}
-
-fn output_name(message: &mut Message, start: &[u8]) {
-    meta(message, OUTPUT_NAME, Register(0));
-    compare(message, Register(0), EQUAL, start);
-}
-
 /// The identifier is the 24 bits that follow the UDP header and VXLAN's flags.
 fn vxlan(message: &mut Message, port: u16, identifier: u32) {
     let by = Register(0);
-    meta(message, 16, by);
-    compare(message, by, EQUAL, &[UDP]);
+    meta_is(message, 16, &[UDP]);
     payload(message, 2, 2, 2, by);
     compare(message, by, EQUAL, &port.to_be_bytes());
     payload(message, 2, 12, 3, by);
