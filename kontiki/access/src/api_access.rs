@@ -122,9 +122,9 @@ impl ApiAccess {
         Ok(addresses.into_iter().collect())
     }
 
-    /// A client that fails over between the masters until `stop`. `component` becomes the User-Agent.
-    pub async fn client(&self, component: &'static str, stop: CancellationToken) -> Result<kube::Client> {
-        Ok(Transport::start(self, stop).await?.client(component))
+    /// A client that fails over between the masters, and probes them until it is dropped. `component` becomes the User-Agent.
+    pub async fn client(&self, component: &'static str) -> Result<kube::Client> {
+        Ok(Transport::start(self, CancellationToken::new()).await?.client(component))
     }
 
     /// The `Authorization` header, if there is a token.

@@ -9,14 +9,12 @@ use kontiki_access::{api_access::Refusal, connection::Connection};
 use kube::core::Status;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
-use tokio_util::sync::{CancellationToken, DropGuard};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_millis(500);
 
 pub(crate) struct Cluster {
     client: kube::Client,
-    _probing: DropGuard,
 }
 
 pub(crate) fn has_code(error: &anyhow::Error, code: u16) -> bool {
@@ -36,9 +34,7 @@ pub(crate) fn into_items(mut list: Value) -> Vec<Value> {
 impl Cluster {
     /// `component` becomes the User-Agent.
     pub(crate) async fn connect(connection: &Connection, component: &'static str) -> Result<Self> {
-        let stop = CancellationToken::new();
-        let client = connection.api()?.client(component, stop.clone()).await?;
-        Ok(Self { client, _probing: stop.drop_guard() })
+        Ok(Self { client: connection.api()?.client(component).await? })
     }
 
     /// A request is repeated while the masters fail over, so a change must be one that may be made twice.

@@ -14,7 +14,6 @@ use kontiki_access::{
 };
 use kontiki_preflight::{Finding, Findings, Level};
 use serde::Serialize;
-use tokio_util::sync::CancellationToken;
 
 use self::matrix::Matrix;
 use crate::{
@@ -121,9 +120,7 @@ async fn check_cluster(connection: &Connection, args: &DoctorArgs, report: &mut 
     let survey = Survey::of(connection, &store, objects, TIMEOUTS).await?;
     (report.cluster.0, report.unchecked) = (survey.findings(), survey.problems().unchecked);
     let (Ok(group), Some(agents)) = (store, survey.agents) else { return Ok(()) };
-    let stop = CancellationToken::new();
-    let _stop_probing = stop.clone().drop_guard();
-    let kube = access.client("kontiki-doctor", stop).await?;
+    let kube = access.client("kontiki-doctor").await?;
     report.hardening.0 = hardening::check(&kube, &survey.masters, &agents.hosts).await;
     probe_traffic(&kube, agents, &args.nodes, report).await?;
     match node_loss::analyse(&kube, &group.store.members, &args.nodes).await {

@@ -18,7 +18,6 @@ use kontiki_host::{flags::long_duration, release, text::align};
 use kontiki_upgrade::summary::Verdict;
 use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout};
-use tokio_util::sync::CancellationToken;
 
 use crate::{
     backup::rehearse,
@@ -208,9 +207,7 @@ async fn read_workload(connection: &Connection, report: &StoreReport, workload: 
     let silent = report.members.iter().filter(|member| member.role == Role::Silent);
     let silent: Vec<String> = silent.map(|member| printable(&member.name)).collect();
     anyhow::ensure!(silent.len() < report.members.len(), "no master responds: {restart}");
-    let stop = CancellationToken::new();
-    let _stop_probing = stop.clone().drop_guard();
-    let kube = connection.api()?.client("kontiki-status", stop).await?;
+    let kube = connection.api()?.client("kontiki-status").await?;
     // Silent masters may have left the cluster, so only a read tells whether there is a quorum.
     let has_majority = silent.len() * 2 < report.members.len();
     let limit = Duration::from_secs(if has_majority { 30 } else { 2 });

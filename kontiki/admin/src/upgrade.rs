@@ -24,7 +24,6 @@ use kontiki_upgrade::{
     summary::Summary,
 };
 use serde_json::Value;
-use tokio_util::sync::CancellationToken;
 
 use self::{masters::Masters, package::Binary};
 use crate::cluster::into_items;
@@ -175,10 +174,9 @@ async fn save_backup(file: Option<&Path>, masters: &Masters, say: &mut dyn FnMut
 }
 
 async fn nodes(access: &ApiAccess) -> Result<Vec<Value>> {
-    let stop = CancellationToken::new();
-    let _stop_probing = stop.clone().drop_guard();
-    let (kube, request) = (access.client("kontiki-upgrade", stop).await?, http::Request::get("/api/v1/nodes"));
-    let listed = tokio::time::timeout(Duration::from_secs(30), kube.request::<Value>(request.body(Vec::new())?)).await;
+    let kube = access.client("kontiki-upgrade").await?;
+    let request = http::Request::get("/api/v1/nodes").body(Vec::new())?;
+    let listed = tokio::time::timeout(Duration::from_secs(30), kube.request::<Value>(request)).await;
     Ok(into_items(listed.context("the masters do not list the nodes")??))
 }
 

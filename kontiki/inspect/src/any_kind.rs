@@ -220,8 +220,8 @@ pub(crate) struct Api {
 }
 
 impl Api {
-    /// Finds the cluster, and probes its masters until `stop`.
-    pub(crate) async fn connect(target: &TargetArgs, stop: CancellationToken) -> Result<Self> {
+    /// Finds the cluster, and probes its masters until it is dropped.
+    pub(crate) async fn connect(target: &TargetArgs) -> Result<Self> {
         let connection = Connection::find(target)?;
         let (files, context) = match &connection {
             Connection::Local(cluster, _) => (vec![cluster.dir.join("kubeconfig")], Some("kontiki")),
@@ -232,7 +232,7 @@ impl Api {
             }
         };
         let merged = Merged::read(&files)?;
-        let mut api = Self::of(connection.api()?, stop).await?;
+        let mut api = Self::of(connection.api()?).await?;
         if let Some(user) = merged.context_field(context, "user") {
             let files: Vec<_> = files.iter().map(|file| file.to_string_lossy()).collect();
             api.owner = format!("user {user:?} in {}", files.join(":"));
@@ -242,8 +242,8 @@ impl Api {
     }
 
     /// The same for a cluster that has been found, without the names in its kubeconfig.
-    pub(crate) async fn of(access: ApiAccess, stop: CancellationToken) -> Result<Self> {
-        let transport = Transport::start(&access, stop).await?;
+    pub(crate) async fn of(access: ApiAccess) -> Result<Self> {
+        let transport = Transport::start(&access, CancellationToken::new()).await?;
         let (cluster, namespace, owner) = ("kontiki".to_owned(), "default".to_owned(), "this user".to_owned());
         Ok(Self { access, cluster, namespace, owner, transport })
     }

@@ -8,7 +8,6 @@ use apimachinery::view::{View as _, core::v1::Secret};
 use kontiki_access::output::Output;
 use serde::Serialize;
 use serde_json::Value;
-use tokio_util::sync::CancellationToken;
 
 use crate::any_kind::{Api, Failure, JSON, Subject};
 
@@ -66,9 +65,7 @@ struct Revision {
 
 /// Prints the revisions of one object.
 pub async fn run(args: &HistoryArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
-    let stop = CancellationToken::new();
-    let _stop_probing = stop.clone().drop_guard();
-    let api = Api::connect(&args.subject.target, stop).await?;
+    let api = Api::connect(&args.subject.target).await?;
     let subject = api.subject_of(&args.subject).await?;
     let history =
         fetch(&api, &subject, Options { limit: args.limit, before: args.before, reveal: args.reveal }).await?;

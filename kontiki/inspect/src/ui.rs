@@ -99,7 +99,7 @@ pub async fn run(args: &UiArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     let assets = assets::Assets::load(args.assets.as_deref())?;
     kontiki_host::machine::use_all_descriptors();
     let stop = shutdown::on_signal();
-    let api = Arc::new(Api::connect(&args.target, stop.clone()).await?);
+    let api = Arc::new(Api::connect(&args.target).await?);
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, args.port.unwrap_or(0)));
     let listener = TcpListener::bind(address).await;
     let listener = listener.with_context(|| format!("cannot listen on {address}: choose another --port, or none"))?;

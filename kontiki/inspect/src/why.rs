@@ -15,7 +15,6 @@ use kontiki_admin::problems::{self, Problems};
 use kontiki_host::text::terminal_json;
 use serde::Serialize;
 use serde_json::Value;
-use tokio_util::sync::CancellationToken;
 
 use crate::{
     any_kind::{Api, Failure, JSON, Subject, Type},
@@ -68,9 +67,7 @@ pub(crate) struct Explanation {
 
 /// Prints the explanation of an object, or else all problems. False if the object is not healthy, or there may be a problem.
 pub async fn run(args: &ObjectArgs, say: &mut dyn FnMut(&str)) -> Result<bool> {
-    let stop = CancellationToken::new();
-    let _stop_probing = stop.clone().drop_guard();
-    let api = Api::connect(&args.target, stop).await?;
+    let api = Api::connect(&args.target).await?;
     if args.object.is_none() {
         return list_problems(&api, args, say).await;
     }
@@ -109,9 +106,7 @@ async fn list_problems(api: &Api, args: &ObjectArgs, say: &mut dyn FnMut(&str)) 
 /// The analysis of the objects for `kontiki status` and `kontiki doctor`; a [`Finder`](kontiki_admin::problems::Finder).
 pub fn find_problems(access: ApiAccess) -> Pin<Box<dyn Future<Output = Result<Problems>>>> {
     Box::pin(async move {
-        let stop = CancellationToken::new();
-        let _stop_probing = stop.clone().drop_guard();
-        let api = Api::of(access, stop).await?;
+        let api = Api::of(access).await?;
         Ok(broken_objects(&api, "").await?.summary)
     })
 }

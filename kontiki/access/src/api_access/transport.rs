@@ -12,7 +12,7 @@ use http::{Request, Response, header};
 use hyper::body::Incoming;
 use kube::client::Body;
 use parking_lot::Mutex;
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tower::{BoxError, ServiceExt as _};
 
 use super::ApiAccess;
@@ -24,16 +24,18 @@ pub struct Transport {
     masters: Masters,
     /// The balancer, and the access whose certificate its connections present.
     connections: Arc<Mutex<(Balancer, ApiAccess)>>,
+    _probing: Arc<DropGuard>,
 }
 
 impl Transport {
-    /// Probes the masters until `stop`.
+    /// Probes the masters until `stop`, or until the last clone is dropped.
     pub async fn start(access: &ApiAccess, stop: CancellationToken) -> Result<Self> {
         // A malformed token is reported here, and not by each request.
         access.bearer()?;
-        let masters = Masters::start(access.addresses().await?, access.tls()?, stop);
+        let stop = stop.child_token();
+        let masters = Masters::start(access.addresses().await?, access.tls()?, stop.clone());
         let connections = Arc::new(Mutex::new((Balancer::new(masters.clone()), access.clone())));
-        Ok(Self { access: Arc::new(access.clone()), masters, connections })
+        Ok(Self { access: Arc::new(access.clone()), masters, connections, _probing: Arc::new(stop.drop_guard()) })
     }
 
     /// The masters that it chooses from.

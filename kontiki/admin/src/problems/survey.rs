@@ -12,7 +12,6 @@ use kontiki_access::{
 };
 use kontiki_preflight::{Finding, Level};
 use kontiki_upgrade::summary::Summary;
-use tokio_util::sync::CancellationToken;
 
 use super::{Problems, backups, encryption, hosts, masters, nodes, notices, upgrade};
 use crate::memory_budget;
@@ -147,9 +146,7 @@ impl Survey {
         store: &StoreReport,
         timeouts: Timeouts,
     ) -> Result<()> {
-        let stop = CancellationToken::new();
-        let _stop_probing = stop.clone().drop_guard();
-        let kube = access.client("kontiki-doctor", stop).await?;
+        let kube = access.client("kontiki-doctor").await?;
         let of_nodes = async {
             let objects = nodes::list(&kube).await?;
             let agents = nodes::ask_agents(&kube, &objects, &self.sick_masters, timeouts.request);

@@ -18,7 +18,6 @@ use rustls::{
 use serde_json::Value;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
-use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::kubeconfig::Merged;
@@ -91,7 +90,7 @@ impl Site {
 
     async fn connect(&self) -> (ApiAccess, kube::Client) {
         let access = self.access(|_| {}).unwrap();
-        let client = access.client("test", CancellationToken::new()).await.unwrap();
+        let client = access.client("test").await.unwrap();
         (access, client)
     }
 }
