@@ -3,13 +3,12 @@
 use std::{path::PathBuf, pin::pin, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result};
-use api::status::Status;
 use apiserver::Permission;
 use axum::{
     BoxError, Json, Router,
     body::{Body, Bytes},
     extract::{Request, State},
-    http::{StatusCode, header, request::Parts},
+    http::{header, request::Parts},
     response::{IntoResponse as _, Response},
     routing::{get, post},
 };
@@ -30,7 +29,7 @@ use store::{SNAPSHOT_UP_TO_DATE, Store};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_util::io::ReaderStream;
 
-use crate::{args::ServerArgs, backups::Local, join::JoinService};
+use crate::{args::ServerArgs, backups::Local, join::JoinService, reply::Reply};
 
 /// These routes are outside flow control, so they have their own limits.
 const REPORTS_MAX: usize = 16;
@@ -66,59 +65,40 @@ pub(crate) fn settings(service: Arc<JoinService>, args: &ServerArgs) -> Router {
         "helm-admin-namespaces": args.helm_admin_namespaces,
     });
     let serve = move |mut parts: Parts| async move {
-        match service.api.permit(&mut parts, Permission::GetPath).await {
-            Ok(()) => Json(settings).into_response(),
-            Err(status) => failure(&status),
-        }
+        service.api.permit(&mut parts, Permission::GetPath).await?;
+        Reply::Ok(Json(settings).into_response())
     };
     Router::new().route(SETTINGS_PATH, get(serve))
 }
 
-async fn masters(State(routes): State<Arc<Routes>>, mut parts: Parts) -> Response {
-    match routes.service.api.permit(&mut parts, Permission::Authenticated).await {
-        Ok(()) => respond(routes.masters()),
-        Err(status) => failure(&status),
-    }
+async fn masters(State(routes): State<Arc<Routes>>, mut parts: Parts) -> Reply {
+    routes.service.api.permit(&mut parts, Permission::Authenticated).await?;
+    Ok(routes.masters()?)
 }
 
-async fn pod_ranges(State(routes): State<Arc<Routes>>, request: Request) -> Response {
-    if let Err(status) = routes.service.calling_node_name(request.extensions()) {
-        return failure(&status);
-    }
-    let ranges = kontiki_pki::ranges::pods(&routes.service.settings);
-    respond(ranges.map(|all| Json(all.iter().map(|(range, _)| range.to_string()).collect::<Vec<_>>()).into_response()))
+async fn pod_ranges(State(routes): State<Arc<Routes>>, request: Request) -> Reply {
+    routes.service.calling_node_name(request.extensions())?;
+    let ranges = kontiki_pki::ranges::pods(&routes.service.settings)?;
+    Ok(Json(ranges.iter().map(|(range, _)| range.to_string()).collect::<Vec<_>>()).into_response())
 }
 
-async fn status(State(routes): State<Arc<Routes>>, mut parts: Parts) -> Response {
-    match routes.service.api.permit(&mut parts, Permission::GetPath).await {
-        Ok(()) if parts.uri.query() == Some(OWN_QUERY) => Json(own_report(&routes.service.store)).into_response(),
-        Ok(()) => respond(routes.status().await),
-        Err(status) => failure(&status),
+async fn status(State(routes): State<Arc<Routes>>, mut parts: Parts) -> Reply {
+    routes.service.api.permit(&mut parts, Permission::GetPath).await?;
+    if parts.uri.query() == Some(OWN_QUERY) {
+        return Ok(Json(own_report(&routes.service.store)).into_response());
     }
+    Ok(routes.status().await?)
 }
 
-async fn snapshot(State(routes): State<Arc<Routes>>, mut parts: Parts) -> Response {
+async fn snapshot(State(routes): State<Arc<Routes>>, mut parts: Parts) -> Reply {
     // Not the path's permission: roles for monitoring often have `get` on every path.
-    match routes.service.api.permit(&mut parts, Permission::Administrator).await {
-        Ok(()) => respond(routes.snapshot().await),
-        Err(status) => failure(&status),
-    }
+    routes.service.api.permit(&mut parts, Permission::Administrator).await?;
+    Ok(routes.snapshot().await?)
 }
 
-async fn backup(State(routes): State<Arc<Routes>>, mut parts: Parts) -> Response {
-    match routes.service.api.permit(&mut parts, Permission::Administrator).await {
-        Ok(()) => respond(routes.backup().await),
-        Err(status) => failure(&status),
-    }
-}
-
-pub(crate) fn respond(result: Result<Response>) -> Response {
-    result.unwrap_or_else(|error| failure(&Status::unavailable(format!("{error:#}"))))
-}
-
-pub(crate) fn failure(status: &Status) -> Response {
-    let code = StatusCode::from_u16(status.http_code()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    (code, [(header::CONTENT_TYPE, "application/json")], status.to_json()).into_response()
+async fn backup(State(routes): State<Arc<Routes>>, mut parts: Parts) -> Reply {
+    routes.service.api.permit(&mut parts, Permission::Administrator).await?;
+    Ok(routes.backup().await?)
 }
 
 /// A body that takes up a turn until it is sent, or until its receiver has read nothing for a while.

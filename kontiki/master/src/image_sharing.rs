@@ -8,7 +8,6 @@ mod access;
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
-use api::status::{Reason, Status};
 use apiserver::NodeDialer;
 use axum::{
     BoxError, Json, Router,
@@ -31,8 +30,9 @@ use tokio::{
 };
 
 use crate::{
-    admin_routes::{body_holding, failure, respond},
+    admin_routes::body_holding,
     join::JoinService,
+    reply::{Failure, Reply},
 };
 
 /// These routes are outside flow control, so they have their own limits.
@@ -52,8 +52,6 @@ const COORDINATORS_MAX: usize = 16;
 const STALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long one list of the nodes serves all requests.
 const LIST_LIFE: Duration = Duration::from_secs(1);
-
-type Reply = Result<Response, Response>;
 
 struct Routes {
     service: Arc<JoinService>,
@@ -131,31 +129,26 @@ pub(crate) fn routes(service: Arc<JoinService>, dialer: Arc<dyn NodeDialer>) -> 
 }
 
 async fn survey(State(routes): State<Arc<Routes>>, request: Extensions, body: Bytes) -> Reply {
-    let asker = routes.service.calling_node_name(&request).map_err(|it| failure(&it))?;
-    let survey = decode(&body).map_err(|error| failure(&Status::failure(Reason::BadRequest, format!("{error:#}"))))?;
-    let find = async {
-        let _turn = routes.surveys.try_acquire().ok().context("too many nodes are looking for images: try again")?;
-        if !routes.may_read(&asker, &access::repository_of(&survey)?).await? {
-            return Ok(Json(Findings::default()).into_response());
-        }
-        let members = routes.members().await?;
-        Ok(Json(find(&*routes.dialer, &members, &asker, survey).await?).into_response())
-    };
-    Ok(respond(find.await))
+    let asker = routes.service.calling_node_name(&request)?;
+    let survey = decode(&body).map_err(Failure::bad_request)?;
+
+    let _turn = routes.surveys.try_acquire().ok().context("too many nodes are looking for images: try again")?;
+    if !routes.may_read(&asker, &access::repository_of(&survey)?).await? {
+        return Ok(Json(Findings::default()).into_response());
+    }
+    let members = routes.members().await?;
+    Ok(Json(find(&*routes.dialer, &members, &asker, survey).await?).into_response())
 }
 
 async fn relay(State(routes): State<Arc<Routes>>, Path(node): Path<String>, request: Extensions, body: Bytes) -> Reply {
-    let asker = routes.service.calling_node_name(&request).map_err(|it| failure(&it))?;
-    Ok(respond(routes.relay(&asker, &node, body).await))
+    let asker = routes.service.calling_node_name(&request)?;
+    Ok(routes.relay(&asker, &node, body).await?)
 }
 
 async fn review_access(State(routes): State<Arc<Routes>>, request: Extensions, body: Bytes) -> Reply {
-    routes.service.calling_node_name(&request).map_err(|it| failure(&it))?;
-    let review = async {
-        let reader: Reader = serde_json::from_slice(&body).context("the request is not understood")?;
-        Ok(Json(routes.may_read(&reader.node, &reader.repository).await?).into_response())
-    };
-    Ok(respond(review.await))
+    routes.service.calling_node_name(&request)?;
+    let reader: Reader = serde_json::from_slice(&body).context("the request is not understood")?;
+    Ok(Json(routes.may_read(&reader.node, &reader.repository).await?).into_response())
 }
 
 fn decode(body: &[u8]) -> Result<Survey> {

@@ -37,6 +37,8 @@ use tokio::sync::watch;
 use kontiki_api::revocation::Certificate;
 use nodes::RevokedNodes;
 
+use crate::reply::Reply;
+
 mod nodes;
 pub(crate) mod serving_names;
 
@@ -119,11 +121,9 @@ async fn name(State(service): State<Arc<JoinService>>, body: Bytes) -> Response 
     answer(async { service.name_refusal(decode(&body)?).await }.await)
 }
 
-async fn renewal(State(service): State<Arc<JoinService>>, request: Extensions, body: Bytes) -> Response {
-    match service.calling_node(&request) {
-        Ok(caller) => answer(async { service.renew_node(caller, decode(&body)?).await }.await),
-        Err(status) => refuse(&status),
-    }
+async fn renewal(State(service): State<Arc<JoinService>>, request: Extensions, body: Bytes) -> Reply {
+    let caller = service.calling_node(&request)?;
+    Ok(answer(async { service.renew_node(caller, decode(&body)?).await }.await))
 }
 
 async fn trust(
@@ -131,16 +131,9 @@ async fn trust(
     Extension(revoked): Extension<Arc<RevokedNodes>>,
     request: Extensions,
     body: Bytes,
-) -> Response {
-    match service.calling_node(&request) {
-        Ok(caller) => answer(async { service.trust(caller, decode(&body)?, &revoked).await }.await),
-        Err(status) => refuse(&status),
-    }
-}
-
-fn refuse(status: &Status) -> Response {
-    let code = StatusCode::from_u16(status.http_code()).unwrap_or(StatusCode::FORBIDDEN);
-    (code, [(header::CONTENT_TYPE, "application/json")], status.to_json()).into_response()
+) -> Reply {
+    let caller = service.calling_node(&request)?;
+    Ok(answer(async { service.trust(caller, decode(&body)?, &revoked).await }.await))
 }
 
 fn answer<T: serde::Serialize>(result: Result<T>) -> Response {

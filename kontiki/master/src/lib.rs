@@ -29,6 +29,7 @@ mod notice;
 mod probes;
 pub mod recovery;
 mod rejoin;
+mod reply;
 mod scheduler_config;
 mod server;
 mod signer;

@@ -5,7 +5,7 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Result, ensure};
-use api::status::{Reason, Status};
+use api::status::Reason;
 use axum::{
     Json, Router,
     body::Body,
@@ -32,10 +32,10 @@ use tokio::time::Instant;
 
 use self::{repositories::Repositories, transfers::Transfers};
 use crate::{
-    admin_routes::{self, failure},
     args::BackupArgs,
     backups::origin::{Origin, id_text},
     join::JoinService,
+    reply::{Failure, Reply},
 };
 
 mod administration;
@@ -72,11 +72,8 @@ pub(crate) fn routes(service: &Arc<JoinService>, args: &BackupArgs) -> Result<Ro
 }
 
 /// A node repeats a request after 503, and gives up after 409.
-fn respond(result: Result<Response>) -> Response {
-    match result {
-        Err(error) if error.is::<PermanentError>() => failure(&Status::failure(Reason::Conflict, format!("{error:#}"))),
-        result => admin_routes::respond(result),
-    }
+fn failure(error: anyhow::Error) -> Failure {
+    if error.is::<PermanentError>() { Failure::new(Reason::Conflict, error) } else { error.into() }
 }
 
 /// What a path in a repository names.
@@ -122,22 +119,17 @@ fn allows(task: &Task, wanted: &Repository, method: &Method) -> bool {
         || (read_by(task) == Some(wanted) && only_reads(method))
 }
 
-async fn serve(State(routes): State<Arc<Routes>>, Path(path): Path<String>, request: Request) -> Response {
+async fn serve(State(routes): State<Arc<Routes>>, Path(path): Path<String>, request: Request) -> Reply {
     let (parts, body) = request.into_parts();
-    let node = match routes.service.calling_node_name(&parts.extensions) {
-        Ok(node) => node,
-        Err(refusal) => return failure(&refusal),
-    };
-    let Some((repository, target)) = parse(&path) else {
-        return failure(&Status::failure(Reason::BadRequest, "this is no path of a restic repository"));
-    };
-    match routes.tasks_of(&node).await.map(|tasks| tasks.iter().any(|task| allows(task, &repository, &parts.method))) {
-        Ok(true) => respond(routes.carry_out(&node, &repository, target, &parts, body).await),
-        Ok(false) => {
-            failure(&Status::failure(Reason::Forbidden, format!("node {node} has no such task for {repository}")))
-        }
-        Err(error) => respond(Err(error)),
+    let node = routes.service.calling_node_name(&parts.extensions)?;
+    let (repository, target) =
+        parse(&path).ok_or_else(|| Failure::bad_request("this is no path of a restic repository"))?;
+
+    let tasks = routes.tasks_of(&node).await.map_err(failure)?;
+    if !tasks.iter().any(|task| allows(task, &repository, &parts.method)) {
+        return Err(Failure::new(Reason::Forbidden, format!("node {node} has no such task for {repository}")));
     }
+    routes.carry_out(&node, &repository, target, &parts, body).await.map_err(failure)
 }
 
 impl Routes {

@@ -2,7 +2,6 @@
 
 use std::{io, sync::Arc};
 
-use api::status::Status;
 use apiserver::UserInfo;
 use axum::{
     Router,
@@ -20,7 +19,11 @@ use hyper_util::rt::TokioIo;
 use tower::ServiceExt as _;
 
 use super::Tunnels;
-use crate::{admin_routes::failure, join::JoinService, probes::Probes};
+use crate::{
+    join::JoinService,
+    probes::Probes,
+    reply::{Failure, Reply},
+};
 
 struct Routes {
     tunnels: Arc<Tunnels>,
@@ -77,13 +80,10 @@ impl Routes {
 }
 
 /// The tunnel is that of the node in the certificate. The API's listener closes it when that is revoked, or its CA is retired.
-async fn open(State(routes): State<Arc<Routes>>, mut request: Request) -> Response {
-    let name = match routes.service.calling_node_name(request.extensions()) {
-        Ok(name) => name,
-        Err(status) => return failure(&status),
-    };
+async fn open(State(routes): State<Arc<Routes>>, mut request: Request) -> Reply {
+    let name = routes.service.calling_node_name(request.extensions())?;
     if request.headers().get(header::UPGRADE).is_none_or(|protocol| protocol != tunnel::PROTOCOL) {
-        return failure(&Status::bad_request(format!("use HTTP/1.1 with `Upgrade: {}`", tunnel::PROTOCOL)));
+        return Err(Failure::bad_request(format!("use HTTP/1.1 with `Upgrade: {}`", tunnel::PROTOCOL)));
     }
     let is_behind_nat = request.uri().query() == Some(tunnel::BEHIND_NAT);
     let nat = routes.service.api.client_address(request.extensions()).filter(|_| is_behind_nat);
@@ -99,5 +99,5 @@ async fn open(State(routes): State<Arc<Routes>>, mut request: Request) -> Respon
         }
     })));
     let headers = [(header::CONNECTION, "Upgrade"), (header::UPGRADE, tunnel::PROTOCOL)];
-    (StatusCode::SWITCHING_PROTOCOLS, headers).into_response()
+    Ok((StatusCode::SWITCHING_PROTOCOLS, headers).into_response())
 }

@@ -10,7 +10,7 @@ use axum::{
     body::{Body, to_bytes},
     extract::{Path, Request, State},
     http::{StatusCode, request::Parts},
-    response::{IntoResponse as _, Response},
+    response::IntoResponse as _,
     routing::{get, post},
 };
 use futures_util::TryStreamExt as _;
@@ -22,15 +22,16 @@ use serde::de::DeserializeOwned;
 use tokio::{sync::Semaphore, time::timeout};
 
 use super::Upgrades;
-use crate::admin_routes::{body_holding, failure, respond};
+use crate::{
+    admin_routes::body_holding,
+    reply::{Failure, Reply},
+};
 
 /// These routes are outside flow control, so they have their own limits.
 const DOWNLOADS_MAX: usize = 4;
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 const REPORT_BYTES_MAX: usize = 4 << 10;
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(60);
-
-type Reply = Result<Response, Response>;
 
 struct Routes {
     upgrades: Arc<Upgrades>,
@@ -43,10 +44,6 @@ pub(crate) fn routes(upgrades: Arc<Upgrades>) -> Router {
         .route(ORDER_PATH, post(order))
         .route(&format!("{PROGRAMS_PATH}{{digest}}"), get(download).put(upload))
         .with_state(Arc::new(Routes { upgrades, downloads: Arc::new(Semaphore::new(DOWNLOADS_MAX)) }))
-}
-
-fn refuse(reason: Reason, error: &anyhow::Error) -> Response {
-    failure(&Status::failure(reason, format!("{error:#}")))
 }
 
 async fn read<T: DeserializeOwned>(body: Body, limit: usize) -> Result<T> {
@@ -62,52 +59,48 @@ impl Routes {
 }
 
 async fn status(State(routes): State<Arc<Routes>>, mut parts: Parts) -> Reply {
-    routes.permit(&mut parts, Permission::GetPath).await.map_err(|it| failure(&it))?;
-    Ok(respond(routes.upgrades.status().await.map(|status| Json(status).into_response())))
+    routes.permit(&mut parts, Permission::GetPath).await?;
+    Ok(Json(routes.upgrades.status().await?).into_response())
 }
 
 async fn decide(State(routes): State<Arc<Routes>>, request: Request) -> Reply {
     let (mut parts, body) = request.into_parts();
-    routes.permit(&mut parts, Permission::Administrator).await.map_err(|it| failure(&it))?;
-    let request = read(body, REQUEST_BYTES_MAX).await.map_err(|error| refuse(Reason::BadRequest, &error))?;
-    let decided = routes.upgrades.decide(&request).await.map_err(|error| respond(Err(error)))?;
-    decided.map_err(|error| refuse(Reason::Conflict, &error))?;
+    routes.permit(&mut parts, Permission::Administrator).await?;
+    let request = read(body, REQUEST_BYTES_MAX).await.map_err(Failure::bad_request)?;
+    routes.upgrades.decide(&request).await?.map_err(|error| Failure::new(Reason::Conflict, error))?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 async fn order(State(routes): State<Arc<Routes>>, request: Request) -> Reply {
     let (parts, body) = request.into_parts();
-    let node = routes.upgrades.service.calling_node_name(&parts.extensions).map_err(|it| failure(&it))?;
-    let report: Option<Report> = read(body, REPORT_BYTES_MAX).await.map_err(|it| refuse(Reason::BadRequest, &it))?;
-    let order = routes.upgrades.order_for(&Service::Node(node), report.as_ref()).await;
-    Ok(respond(order.map(|order| Json(order).into_response())))
+    let node = routes.upgrades.service.calling_node_name(&parts.extensions)?;
+    let report: Option<Report> = read(body, REPORT_BYTES_MAX).await.map_err(Failure::bad_request)?;
+    let order = routes.upgrades.order_for(&Service::Node(node), report.as_ref()).await?;
+    Ok(Json(order).into_response())
 }
 
 async fn upload(State(routes): State<Arc<Routes>>, Path(digest): Path<String>, request: Request) -> Reply {
     let (mut parts, body) = request.into_parts();
-    routes.permit(&mut parts, Permission::Administrator).await.map_err(|it| failure(&it))?;
-    let digest = Digest::try_from(digest).map_err(|error| refuse(Reason::BadRequest, &error))?;
+    routes.permit(&mut parts, Permission::Administrator).await?;
+    let digest = Digest::try_from(digest).map_err(Failure::bad_request)?;
     let mut pieces = body.into_data_stream().map_err(anyhow::Error::from);
     match Programs::of(&routes.upgrades.dir).receive(&digest, &mut pieces).await {
         Ok(()) => Ok(StatusCode::NO_CONTENT.into_response()),
-        Err(ReceiveError::Transfer(error)) => Err(refuse(Reason::BadRequest, &error)),
+        Err(ReceiveError::Transfer(error)) => Err(Failure::bad_request(error)),
         Err(ReceiveError::Disk(error)) => {
             // A client that is still sending would see a broken connection instead of the reason.
             timeout(DISCARD_TIMEOUT, pieces.try_for_each(|_| std::future::ready(Ok(())))).await.ok();
-            Err(respond(Err(error)))
+            Err(error.into())
         }
     }
 }
 
 async fn download(State(routes): State<Arc<Routes>>, Path(digest): Path<String>, mut parts: Parts) -> Reply {
     if routes.upgrades.service.calling_node_name(&parts.extensions).is_err() {
-        routes.permit(&mut parts, Permission::Administrator).await.map_err(|it| failure(&it))?;
+        routes.permit(&mut parts, Permission::Administrator).await?;
     }
-    let digest = Digest::try_from(digest).map_err(|error| refuse(Reason::BadRequest, &error))?;
-    let send = async {
-        let turn = routes.downloads.clone().try_acquire_owned().ok().context("it is sending to others")?;
-        let pieces = programs::read(&Programs::of(&routes.upgrades.dir).path(&digest)).await;
-        Ok(body_holding(turn, pieces.context("it does not have the binary")?).into_response())
-    };
-    Ok(respond(send.await))
+    let digest = Digest::try_from(digest).map_err(Failure::bad_request)?;
+    let turn = routes.downloads.clone().try_acquire_owned().ok().context("it is sending to others")?;
+    let pieces = programs::read(&Programs::of(&routes.upgrades.dir).path(&digest)).await;
+    Ok(body_holding(turn, pieces.context("it does not have the binary")?).into_response())
 }
