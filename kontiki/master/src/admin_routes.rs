@@ -21,7 +21,7 @@ use kontiki_access::{
 };
 use kontiki_pki::{
     identity::Master,
-    records::{MASTERS, api_addresses},
+    records::{self, MASTERS, api_addresses},
 };
 use proto::etcdserverpb::SnapshotRequest;
 use serde_json::json;
@@ -124,7 +124,7 @@ pub(crate) fn body_holding<E: Into<BoxError> + Send>(
 
 impl Routes {
     fn masters(&self) -> Result<Response> {
-        let rows = self.service.store.view().prefix(MASTERS.as_bytes(), b"", usize::MAX, 0)?.kvs;
+        let rows = records::rows(&self.service.store.view(), MASTERS)?;
         let own = api_addresses(&rows, self.service.api_address)?;
         Ok(Json([own, self.service.external_addresses()?].concat()).into_response())
     }

@@ -9,7 +9,7 @@ use kontiki_access::{
 };
 use kontiki_pki::records;
 use linux::virtual_address::{self, VirtualAddress};
-use store::{Proposal, Store};
+use store::Store;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -64,7 +64,7 @@ async fn publish(store: &Store, address: Option<IpAddr>) {
             }
             let value = address.and_then(encode);
             let change = value.map_or_else(|| records::delete(records::one(&key)), |it| records::put(&key, it));
-            if store.txn(records::txn(Vec::new(), vec![change]), Proposal::default()).await.is_ok() {
+            if records::write(store, vec![change]).await.is_ok() {
                 return;
             }
         }

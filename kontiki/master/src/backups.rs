@@ -294,7 +294,7 @@ impl Schedule {
         }
         let (members, request) = (store.members(), row(REQUESTS, own));
         for prefix in [MASTERS, REQUESTS] {
-            for found in view.prefix(prefix.as_bytes(), b"", usize::MAX, 0)?.kvs {
+            for found in records::rows(&view, prefix)? {
                 let key = String::from_utf8_lossy(&found.key);
                 let is_answered = key == request && found.mod_revision == self.answered;
                 if is_answered || (key != row(prefix, own) && members.iter().all(|it| key != row(prefix, it.id))) {

@@ -221,7 +221,7 @@ impl CredentialManager {
 
     /// Makes the etcd port refuse revoked keys and retired CAs, on open connections too.
     fn filter_etcd_clients(&self, progress: &mut Progress) -> Result<()> {
-        let rows = self.store().view().prefix(revocation::KEYS.as_bytes(), b"", usize::MAX, 0)?.kvs;
+        let rows = records::rows(&self.store().view(), revocation::KEYS)?;
         let revoked: BTreeSet<_> = rows.iter().map(|row| records::name_of(row, revocation::KEYS)).collect();
         let keys = self.service.keys();
         let wanted = Some((keys.rotation.epoch, revoked.clone()));
@@ -260,11 +260,10 @@ impl CredentialManager {
         loop {
             let value = status.borrow_and_update().as_ref().and_then(|status| serde_json::to_vec(status).ok());
             let stored = self.store().view().get(key.as_bytes()).map(|row| row.value);
-            if let Some(value) = value.filter(|value| stored.is_none_or(|stored| stored != *value)) {
-                let txn = records::txn(Vec::new(), vec![records::put(&key, value)]);
-                if let Err(error) = self.store().txn(txn, Proposal::default()).await {
-                    tracing::debug!(%error, "this master's key status is not stored yet");
-                }
+            if let Some(value) = value.filter(|value| stored.is_none_or(|stored| stored != *value))
+                && let Err(error) = records::write(self.store(), vec![records::put(&key, value)]).await
+            {
+                tracing::debug!(%error, "this master's key status is not stored yet");
             }
             if let Ok(Err(_)) = timeout(INTERVAL, status.changed()).await {
                 return;

@@ -8,7 +8,6 @@ use kontiki_pki::{
     join::token::{Role, Token},
     records,
 };
-use store::Proposal;
 
 use crate::join::JoinService;
 
@@ -26,8 +25,7 @@ pub(crate) async fn first_tokens(dir: &Path, service: &JoinService) -> Result<()
         [(Role::Master, "master", FIRST_MASTER_TOKEN_USES), (Role::Node, "node", FIRST_NODE_TOKEN_USES)]
     {
         let (token, put) = Token::create(&service.keys(), role, FIRST_TOKENS_HOURS, uses)?;
-        let stored = service.store.txn(records::txn(Vec::new(), vec![put]), Proposal::default()).await;
-        stored.context("the token could not be stored")?;
+        records::write(&service.store, vec![put]).await.context("the token could not be stored")?;
         files::write_durably(&folder.join(name), format!("{token}\n").as_bytes(), 0o600)?;
     }
     Ok(())

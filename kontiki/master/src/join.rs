@@ -238,7 +238,7 @@ impl JoinService {
 
     /// The API addresses of the masters from outside their network, for those that have one, by the local replica.
     pub(crate) fn external_addresses(&self) -> Result<Vec<String>> {
-        let rows = self.store.view().prefix(MASTERS.as_bytes(), b"", usize::MAX, 0)?.kvs;
+        let rows = records::rows(&self.store.view(), MASTERS)?;
         let records = rows.iter().filter_map(|row| serde_json::from_slice::<MasterRecord>(&row.value).ok());
         let all = records.map(|record| (record.external_address, record.port));
         let all = all.chain([(self.api.external_address(), self.api_address.port())]);

@@ -51,8 +51,8 @@ impl Probes {
         self.etag.get(ETAG_LIFE, || {
             let (JoinService { store, .. }, mut hasher) = (&*self.service, DefaultHasher::new());
             let view = store.view();
-            let pages = POLLED.iter().filter_map(|prefix| view.prefix(prefix.as_bytes(), b"", usize::MAX, 0).ok());
-            pages.flat_map(|page| page.kvs).for_each(|row| row.mod_revision.hash(&mut hasher));
+            let pages = POLLED.iter().filter_map(|prefix| records::rows(&view, prefix).ok());
+            pages.flatten().for_each(|row| row.mod_revision.hash(&mut hasher));
             (self.service.keys().rotation.epoch, store.feature_level()).hash(&mut hasher);
             hasher.finish()
         })

@@ -111,7 +111,7 @@ impl Upgrades {
         let (view, leader) = (self.store().view(), self.store().status().leader);
         let mut members = self.store().members();
         members.sort_by_key(|member| (Some(member.id) == leader, member.name.clone()));
-        let nodes = view.prefix(records::NODE_OBJECTS.as_bytes(), b"", usize::MAX, 0)?.kvs;
+        let nodes = records::rows(&view, records::NODE_OBJECTS)?;
         let nodes = nodes.iter().map(|row| Service::Node(records::name_of(row, records::NODE_OBJECTS)));
         let with_report = |service: Service| {
             let report =
@@ -195,9 +195,7 @@ impl Upgrades {
         if let Some(report) = report.filter(|report| report.attempt == plan.attempt && plan.phase.is_open()) {
             let (key, value) = (report_row(service), serde_json::to_vec(report)?);
             if self.store().view().get(key.as_bytes()).is_none_or(|row| row.value != value) {
-                self.store()
-                    .txn(records::txn(Vec::new(), vec![records::put(&key, value)]), Proposal::default())
-                    .await?;
+                records::write(self.store(), vec![records::put(&key, value)]).await?;
             }
         }
         Ok(Some(plan.order(service, self.store().feature_level())))

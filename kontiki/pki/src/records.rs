@@ -11,7 +11,7 @@ use kontiki_api::revocation::{self, Certificate, Record};
 use kontiki_host::files::Format;
 use serde::{Deserialize, Serialize};
 use store::{
-    View,
+    Proposal, Store, View,
     etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, compare, request_op},
     mvccpb::KeyValue,
 };
@@ -100,6 +100,16 @@ pub fn delete(RangeRequest { key, range_end, .. }: RangeRequest) -> RequestOp {
 /// A transaction that applies `success` if all comparisons hold.
 pub fn txn(compare: Vec<Compare>, success: Vec<RequestOp>) -> TxnRequest {
     TxnRequest { compare, success, failure: Vec::new() }
+}
+
+/// Applies the changes without a condition.
+pub async fn write(store: &Store, changes: Vec<RequestOp>) -> Result<(), store::Error> {
+    store.txn(txn(Vec::new(), changes), Proposal::default()).await.map(drop)
+}
+
+/// The current rows with a prefix, in a replica of the store.
+pub fn rows(view: &View, prefix: &str) -> Result<Vec<KeyValue>, store::Error> {
+    Ok(view.prefix(prefix.as_bytes(), b"", usize::MAX, 0)?.kvs)
 }
 
 /// Reads a revocation row.

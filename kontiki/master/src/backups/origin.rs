@@ -13,7 +13,7 @@ use kontiki_backup::{
 };
 use kontiki_pki::{identity::Settings, records};
 use serde::{Deserialize, Serialize};
-use store::{Proposal, Store, View};
+use store::{Store, View};
 
 pub(super) const ROW: &str = "/kontiki/backups/origin";
 const FORMAT: u32 = 18;
@@ -42,11 +42,11 @@ pub fn origin_row(saved: &View, settings: &Settings, takes_over: bool) -> Result
     if !takes_over {
         origin = Origin::of(saved)?;
         origin.clusters.extend(settings.predecessors.iter().copied().map(id_text));
-        let rows = saved.prefix(MASTERS.as_bytes(), b"", usize::MAX, 0)?.kvs;
+        let rows = records::rows(saved, MASTERS)?;
         let records = rows.iter().filter_map(|row| serde_json::from_slice::<Record>(&row.value).ok());
         origin.locations.extend(records.filter_map(|record| Some(record.remote?.location)));
 
-        let nodes = saved.prefix(revocation::NODES.as_bytes(), b"", usize::MAX, 0)?.kvs;
+        let nodes = records::rows(saved, revocation::NODES)?;
         let keys = nodes.iter().filter_map(|row| revocation::Record::decode(&row.value)).flat_map(|node| node.keys);
         origin.node_keys.get_or_insert_default().extend(keys);
     }
@@ -109,8 +109,7 @@ impl Origin {
         store.read_index().await?;
         let is_copy = Self::of(&store.view())?.is_copy();
         if is_copy {
-            let changes = vec![records::put(ROW, Self::default().encode()?)];
-            store.txn(records::txn(Vec::new(), changes), Proposal::default()).await?;
+            records::write(store, vec![records::put(ROW, Self::default().encode()?)]).await?;
             tracing::info!(
                 "this cluster has taken over the backups and the nodes of the one that it was restored from"
             );

@@ -52,7 +52,7 @@ impl RevokedNodes {
         if let Some((_, rows)) = kept.as_ref().filter(|(at, _)| at.elapsed() < REVOKED_LIFE) {
             return Ok(rows.clone());
         }
-        let all = view.prefix(revocation::NODES.as_bytes(), b"", usize::MAX, 0)?.kvs;
+        let all = records::rows(view, revocation::NODES)?;
         let rows: Vec<Row> = all.iter().filter_map(for_agents).collect();
         *kept = Some((Instant::now(), rows.clone()));
         Ok(rows)
@@ -186,7 +186,7 @@ impl JoinService {
         let issuer = kontiki_pki::certificate(authority.cert())?.key;
         let given = own_name.into_iter().chain(serving.addresses.iter().map(|it| it.to_canonical().to_string()));
         let puts = given.map(|given| serving_names::record(&given, name, &issuer)).collect::<Result<_>>()?;
-        self.store.txn(records::txn(Vec::new(), puts), Proposal::default()).await?;
+        records::write(&self.store, puts).await?;
         Ok(RenewalResponse {
             client_cert: authority.sign_request(&client, client_request)?,
             serving_cert: authority.sign_request(&serving, serving_request)?,
@@ -206,8 +206,7 @@ impl JoinService {
             let key = format!("{MOVED_NODES}{name}");
             let is_noted = view.get(key.as_bytes()).is_some_and(|row| row.value == request.issuer);
             if !is_noted && kontiki_pki::certificate(&rotation.next.cluster.cert)?.key == request.issuer {
-                let txn = records::txn(Vec::new(), vec![records::put(&key, request.issuer)]);
-                self.store.txn(txn, Proposal::default()).await?;
+                records::write(&self.store, vec![records::put(&key, request.issuer)]).await?;
             }
         }
         let mut trust = Trust {
@@ -217,7 +216,7 @@ impl JoinService {
             ..Trust::default()
         };
         for prefix in [revocation::KEYS, revocation::USERS] {
-            let rows = view.prefix(prefix.as_bytes(), b"", usize::MAX, 0)?.kvs;
+            let rows = records::rows(&view, prefix)?;
             trust.revocations.extend(rows.iter().map(|row| (text(&row.key), text(&row.value))));
         }
         trust.revocations.extend(revoked.rows(&view)?);

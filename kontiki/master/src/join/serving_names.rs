@@ -41,7 +41,7 @@ impl Reserved {
     /// According to the local replica: learners, masters that are down, and former masters' names too.
     pub(crate) fn of(service: &JoinService) -> Result<Self> {
         let view = service.store.view();
-        let rows = |prefix: &str| view.prefix(prefix.as_bytes(), b"", usize::MAX, 0).map(|page| page.kvs);
+        let rows = |prefix: &str| records::rows(&view, prefix);
         let (mut names, mut hosts) = (BTreeSet::new(), api_addresses(&rows(MASTERS)?, service.api_address)?);
         for member in service.store.members() {
             names.insert(member.name);

@@ -134,8 +134,7 @@ fn check_names(service: &JoinService, view: &View, request: &Requested) -> Resul
     if let Some(address) = request.addresses.iter().find(|address| reserved.has_address(**address)) {
         return Err(passes_for(&address.to_string(), "a master"));
     }
-    let rows = view.prefix(NODE_OBJECTS.as_bytes(), b"", usize::MAX, 0).context("cannot list the nodes");
-    let rows = rows.map_err(Refusal::Retry)?.kvs;
+    let rows = records::rows(view, NODE_OBJECTS).context("cannot list the nodes").map_err(Refusal::Retry)?;
     let nodes: Vec<String> = rows.iter().map(|row| records::name_of(row, NODE_OBJECTS)).collect();
     let own = request.common_name.strip_prefix(NODE_PREFIX);
     for given in &request.dns_names {

@@ -35,7 +35,7 @@ pub(crate) fn finish_first_start(dir: &Path, view: &View) {
 
 /// Fails with the names of the Ready nodes whose agents are too old.
 pub(super) fn check_nodes(view: &View) -> Result<()> {
-    let rows = view.prefix(records::NODE_OBJECTS.as_bytes(), b"", usize::MAX, 0)?.kvs;
+    let rows = records::rows(view, records::NODE_OBJECTS)?;
     let old: Vec<String> = rows.iter().filter_map(old_node).collect();
     ensure!(
         old.is_empty(),

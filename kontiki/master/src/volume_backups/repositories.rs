@@ -17,7 +17,7 @@ use kontiki_backup::{
 };
 use kontiki_pki::records;
 use parking_lot::Mutex;
-use store::{Proposal, Store};
+use store::Store;
 use tokio::time::{Instant, timeout_at};
 
 /// The recovery keys of other clusters, by their SHA-256. Each is an age file for this cluster's own key.
@@ -63,7 +63,7 @@ impl Repositories {
     }
 
     fn added_keys(&self) -> Result<Vec<RecoveryKey>> {
-        let rows = self.store.view().prefix(ADDED_KEYS.as_bytes(), b"", usize::MAX, 0)?.kvs;
+        let rows = records::rows(&self.store.view(), ADDED_KEYS)?;
         let keys = rows.iter().map(|row| self.own.unseal(&row.value)).collect::<Result<_>>();
         keys.context("an added recovery key is unreadable: run `kontiki backup remove-keys`, and add it again")
     }
@@ -81,12 +81,12 @@ impl Repositories {
         let full =
             format!("a cluster keeps at most {ADDED_KEYS_MAX} added keys: run `kontiki backup remove-keys` first");
         ensure!(known.len() <= ADDED_KEYS_MAX, PermanentError::new(full));
-        Ok(self.store.txn(records::txn(Vec::new(), changes), Proposal::default()).await.map(drop)?)
+        Ok(records::write(&self.store, changes).await?)
     }
 
     pub(super) async fn remove_keys(&self) -> Result<()> {
         let changes = vec![records::delete(records::all(ADDED_KEYS))];
-        Ok(self.store.txn(records::txn(Vec::new(), changes), Proposal::default()).await.map(drop)?)
+        Ok(records::write(&self.store, changes).await?)
     }
 
     /// `None` if the repository has not been created.
