@@ -47,6 +47,14 @@ pub struct TargetArgs {
     pub context: Option<String>,
 }
 
+impl TargetArgs {
+    /// The file of `--kubeconfig`, or else those of `KUBECONFIG`, or else the one in the home directory.
+    pub fn kubeconfig_files(&self) -> Vec<PathBuf> {
+        let files = self.kubeconfig.clone().map(|path| vec![path]).or_else(kubeconfig::from_environment);
+        files.unwrap_or_else(|| kubeconfig::in_home().into_iter().collect())
+    }
+}
+
 /// Neither the flags nor the defaults lead to a Kontiki cluster.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
@@ -69,9 +77,7 @@ impl Connection {
         if args.kubeconfig.is_some() || args.context.is_some() {
             let is_flag = |dir: &PathBuf| std::env::var_os("KONTIKI_DIR").is_none_or(|it| it != dir.as_os_str());
             ensure!(!args.dir.as_ref().is_some_and(is_flag), "give either --dir, or --kubeconfig and --context");
-            let files = args.kubeconfig.clone().map(|path| vec![path]).or_else(kubeconfig::from_environment);
-            let files = files.unwrap_or_else(|| kubeconfig::in_home().into_iter().collect());
-            return Self::of_kubeconfig(&files, args.context.as_deref());
+            return Self::of_kubeconfig(&args.kubeconfig_files(), args.context.as_deref());
         }
         if let Some(dir) = &args.dir {
             return Self::of_directory(dir)?.with_context(|| not_found(&dir.display().to_string()));

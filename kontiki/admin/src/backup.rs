@@ -27,6 +27,7 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
+    cluster::Cluster,
     master_dir::{AdminArgs, own_master, own_masters},
     restore::{self, Backup},
     restore_namespace::{self, NamespaceArgs, Source},
@@ -125,8 +126,7 @@ pub async fn run(args: BackupArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
         BackupCommand::Save(admin) => save(&admin.connect().await?, say).await,
         BackupCommand::List { source, output } => output.render(&list(&source).await?, table).map(|text| say(&text)),
         BackupCommand::Verify { source, recovery_key } => {
-            let own = || own_master(&source.admin).context("give --recovery-key").map(|master| master.dir);
-            let key = RecoveryKey::read(&recovery_key.map_or_else(own, Ok)?)?;
+            let key = source.admin.recovery_key(recovery_key, "give --recovery-key")?;
             let (location, access) = source.resolve().await?;
             say(&Backup::fetch(&location, &access, key).await?.describe());
             Ok(())
@@ -149,11 +149,11 @@ pub async fn run(args: BackupArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     }
 }
 
-async fn connect(target: &TargetArgs) -> Result<crate::cluster::Cluster> {
-    crate::cluster::Cluster::connect(&Connection::find(target)?, "kontiki-backup").await
+async fn connect(target: &TargetArgs) -> Result<Cluster> {
+    Cluster::connect(&Connection::find(target)?, "kontiki-backup").await
 }
 
-async fn take_over(cluster: &crate::cluster::Cluster) -> Result<&'static str> {
+async fn take_over(cluster: &Cluster) -> Result<&'static str> {
     let was_copy = cluster.send(Method::POST, TAKE_OVER_PATH, None).await?["wasCopy"] == true;
     let resumed = restore::cron_jobs::resume_all(cluster).await?;
     Ok(match was_copy || resumed > 0 {
@@ -169,10 +169,10 @@ async fn take_over(cluster: &crate::cluster::Cluster) -> Result<&'static str> {
 async fn key(args: &AdminArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     let own = own_master(args)?;
     let key = RecoveryKey::derive(&master_key::read(&own.dir)?)?;
-    let record = timeout(WRITE_TIMEOUT, async { report(&args.connect().await?).await }).await;
-    let responds = matches!(record, Ok(Ok(_)));
+    let record = quick_report(args).await;
+    let responds = record.is_ok();
     let has_recipients = match record {
-        Ok(Ok(Some(record))) => record.has_recipients,
+        Ok(Some(record)) => record.has_recipients,
         _ => args.setting("backup-recipient").is_some(),
     };
     ensure!(
@@ -205,6 +205,11 @@ async fn report(admin: &Admin) -> Result<Option<Record>> {
     found
         .map(|row| serde_json::from_slice(&row.value).context("the master is of a later version: use its kontiki"))
         .transpose()
+}
+
+/// Connects and reads the master's record, without waiting long for a master that is down.
+async fn quick_report(args: &AdminArgs) -> Result<Option<Record>> {
+    timeout(WRITE_TIMEOUT, async { report(&args.connect().await?).await }).await?
 }
 
 /// Has the master make a backup, and waits until it is in all its locations.
@@ -243,9 +248,8 @@ impl SourceArgs {
             return Ok((url.clone(), access));
         }
         let masters = own_masters(&self.admin).context("name a directory or a bucket")?;
-        let record = timeout(WRITE_TIMEOUT, async { report(&self.admin.connect().await?).await }).await;
-        let destination = match record {
-            Ok(Ok(Some(record))) => record.remote.map(|place| place.location),
+        let destination = match quick_report(&self.admin).await {
+            Ok(Some(record)) => record.remote.map(|place| place.location),
             _ => self.admin.setting("backup-to").filter(|url| url != "off"),
         };
         let location = match destination {
@@ -303,14 +307,8 @@ fn table(Backups { location, items }: &Backups) -> String {
 
 async fn restore_namespace(args: &NamespaceArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     let connection = Connection::find(&args.target)?;
-    let dir = match &connection {
-        Connection::Local(cluster, _) => Some(cluster.dir.clone()),
-        Connection::Master(dir, ..) => Some(dir.clone()),
-        Connection::Remote(_) => None,
-    };
-    let source = SourceArgs { url: args.from.clone(), bucket: args.bucket.clone(), admin: AdminArgs { dir } };
-    let own = || own_master(&source.admin).context("give --recovery-key and --from").map(|master| master.dir);
-    let key = RecoveryKey::read(&args.recovery_key.clone().map_or_else(own, Ok)?)?;
+    let source = SourceArgs { url: args.from.clone(), bucket: args.bucket.clone(), admin: AdminArgs::of(&connection) };
+    let key = source.admin.recovery_key(args.recovery_key.clone(), "give --recovery-key and --from")?;
     if args.from.is_none()
         && source.admin.dir.is_some()
         && let Err(error) = save_recent_deletion(args, &source).await

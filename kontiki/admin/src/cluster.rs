@@ -79,6 +79,14 @@ impl Cluster {
         self.send(Method::PATCH, path, Some(patch)).await
     }
 
+    /// Deletes an object, unless it is gone already.
+    pub(crate) async fn remove(&self, path: &str) -> Result<()> {
+        match self.send(Method::DELETE, path, None).await {
+            Err(error) if has_code(&error, 404) => Ok(()),
+            deleted => deleted.map(drop),
+        }
+    }
+
     /// False if it exists.
     pub(crate) async fn create(&self, path: &str, object: &Value) -> Result<bool> {
         match self.send(Method::POST, path, Some(object)).await {

@@ -7,8 +7,9 @@ use clap::Args;
 use kontiki_access::{
     admin::{Admin, MasterDir},
     cluster::Cluster,
-    connection::server_dir,
+    connection::{Connection, server_dir},
 };
+use kontiki_backup::key::RecoveryKey;
 use kontiki_config::Config;
 
 /// A value of this machine's configuration file, which only root can read.
@@ -27,6 +28,22 @@ pub(crate) struct AdminArgs {
 }
 
 impl AdminArgs {
+    /// The directory of a local cluster or a master. A connection by kubeconfig has none.
+    pub(crate) fn of(connection: &Connection) -> Self {
+        let dir = match connection {
+            Connection::Local(cluster, _) => Some(cluster.dir.clone()),
+            Connection::Master(dir, ..) => Some(dir.clone()),
+            Connection::Remote(_) => None,
+        };
+        Self { dir }
+    }
+
+    /// The key in the given file, or else that of this machine's master. `fix` is the advice if there is no master.
+    pub(crate) fn recovery_key(&self, file: Option<PathBuf>, fix: &'static str) -> Result<RecoveryKey> {
+        let own = || own_master(self).context(fix).map(|master| master.dir);
+        RecoveryKey::read(&file.map_or_else(own, Ok)?)
+    }
+
     /// The named directory, or else those of this machine's master and of the local cluster.
     pub(crate) fn dirs(&self) -> Vec<PathBuf> {
         let local =

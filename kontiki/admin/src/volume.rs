@@ -2,12 +2,11 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 use apimachinery::view::View as _;
 use clap::{Args, Subcommand};
 use kontiki_access::{connection::TargetArgs, output::OutputArgs};
 use kontiki_api::repository::Repository;
-use kontiki_backup::key::RecoveryKey;
 
 use self::{cluster::Cluster, replace::Wishes};
 use crate::{
@@ -15,7 +14,7 @@ use crate::{
     volume_objects::{Volume, annotation, node_of},
 };
 
-mod backups;
+pub(crate) mod backups;
 pub(crate) mod catalog;
 pub(crate) mod cluster;
 pub(crate) mod inventory;
@@ -189,9 +188,8 @@ pub async fn run(args: VolumeArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
         VolumeCommand::Erase { volume, target } => trash::erase(&Cluster::of(&target).await?, &volume, say).await,
         VolumeCommand::Adopt { volume, target } => inventory::adopt(&Cluster::of(&target).await?, &volume, say).await,
         VolumeCommand::Password { claim, namespace, recovery_key, admin } => {
-            let own = || crate::master_dir::own_master(&admin).context("give --recovery-key").map(|master| master.dir);
-            say(&RecoveryKey::read(&recovery_key.map_or_else(own, Ok)?)?
-                .repository_password(&name(&namespace, &claim)?.to_string()));
+            let key = admin.recovery_key(recovery_key, "give --recovery-key")?;
+            say(&key.repository_password(&name(&namespace, &claim)?.to_string()));
             Ok(())
         }
         VolumeCommand::EnableSnapshots(target) => snapshot_api::enable(&Cluster::of(&target).await?, say).await,

@@ -14,7 +14,7 @@ use hyper::body::Incoming;
 use kontiki_access::{
     api_access::{ApiAccess, Transport},
     connection::{Connection, TargetArgs},
-    kubeconfig::{self as load, Merged},
+    kubeconfig::Merged,
 };
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
@@ -226,10 +226,7 @@ impl Api {
         let (files, context) = match &connection {
             Connection::Local(cluster, _) => (vec![cluster.dir.join("kubeconfig")], Some("kontiki")),
             Connection::Master(..) => (Vec::new(), None),
-            Connection::Remote(_) => {
-                let files = target.kubeconfig.clone().map(|file| vec![file]).or_else(load::from_environment);
-                (files.unwrap_or_else(|| load::in_home().into_iter().collect()), target.context.as_deref())
-            }
+            Connection::Remote(_) => (target.kubeconfig_files(), target.context.as_deref()),
         };
         let merged = Merged::read(&files)?;
         let mut api = Self::of(connection.api()?).await?;

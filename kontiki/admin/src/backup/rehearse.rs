@@ -21,14 +21,14 @@ use kontiki_api::{
     volume_backup::parse_every,
 };
 use kontiki_backup::key::RecoveryKey;
-use kontiki_host::text::{age, align};
+use kontiki_host::text::align;
 use kontiki_master::BucketArgs;
 use kube::Resource as _;
 use serde_json::json;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
-use super::{POLL, SourceArgs, WRITE_TIMEOUT, own_master, report};
-use crate::{cluster::Cluster, master_dir::AdminArgs, restore::Backup};
+use super::{POLL, SourceArgs, own_master, quick_report};
+use crate::{cluster::Cluster, master_dir::AdminArgs, restore::Backup, volume::backups::age_of};
 
 #[derive(Args, Clone, Debug)]
 pub(super) struct RehearseArgs {
@@ -56,19 +56,15 @@ fn interval(text: &str) -> Result<String, String> {
 
 pub(super) async fn run(args: &RehearseArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     let connection = Connection::find(&args.target)?;
-    let dir = match &connection {
-        Connection::Local(cluster, _) => Some(cluster.dir.clone()),
-        Connection::Master(dir, ..) => Some(dir.clone()),
-        Connection::Remote(_) => None,
-    };
+    let admin = AdminArgs::of(&connection);
     ensure!(
-        dir.is_some() || args.recovery_key.is_none(),
+        admin.dir.is_some() || args.recovery_key.is_none(),
         "--recovery-key works only with a master's --dir: elsewhere, give it to `kontiki backup verify URL`"
     );
     let cluster = Cluster::connect(&connection, "kontiki-backup").await?;
     let (path, asked) = ask(&cluster, args).await?;
     let generation = asked.metadata.generation.unwrap_or_default();
-    let verified = verify(args, dir).await;
+    let verified = verify(args, admin).await;
     say(&match &verified {
         Ok(Ok(description)) => format!("The cluster's newest backup is verified.\n{description}"),
         Ok(Err(why)) => format!("The cluster's own backup is NOT verified, because {why}."),
@@ -126,16 +122,15 @@ async fn ask(cluster: &Cluster, args: &RehearseArgs) -> Result<(String, BackupRe
 }
 
 /// The description of the newest backup of the cluster, or why this machine cannot open it.
-async fn verify(args: &RehearseArgs, dir: Option<PathBuf>) -> Result<Result<String, &'static str>> {
-    if dir.is_none() {
+async fn verify(args: &RehearseArgs, admin: AdminArgs) -> Result<Result<String, &'static str>> {
+    if admin.dir.is_none() {
         return Ok(Err("this needs a master's directory: run the command there, or use `kontiki backup verify URL`"));
     }
-    let source = SourceArgs { url: None, bucket: args.bucket.clone(), admin: AdminArgs { dir } };
+    let source = SourceArgs { url: None, bucket: args.bucket.clone(), admin };
     let key = match &args.recovery_key {
         Some(file) => file.clone(),
         None => {
-            let record = timeout(WRITE_TIMEOUT, async { report(&source.admin.connect().await?).await }).await;
-            if matches!(record, Ok(Ok(Some(record))) if record.has_recipients) {
+            if matches!(quick_report(&source.admin).await, Ok(Some(record)) if record.has_recipients) {
                 return Ok(Err("it is encrypted to --backup-recipient: give that private key as --recovery-key"));
             }
             own_master(&source.admin)?.dir
@@ -201,13 +196,12 @@ fn table(run: &Run) -> String {
 
 /// For `status`: when a rehearsal last succeeded.
 pub(crate) async fn last_success(connection: &Connection) -> Result<String> {
-    let all = Cluster::connect(connection, "kontiki-status").await?.list(&BackupRehearsal::url_path(&(), None)).await?;
-    let all: Vec<BackupRehearsal> = serde_json::from_value(all.into())?;
+    let cluster = Cluster::connect(connection, "kontiki-status").await?;
+    let all: Vec<BackupRehearsal> = cluster.list_of(&BackupRehearsal::url_path(&(), None)).await?;
     let successes = all.into_iter().filter_map(|it| Some((it.status?.last_success_time?.0, it.spec.namespace)));
     let Some((time, namespace)) = successes.max_by_key(|(time, namespace)| (namespace.is_none(), *time)) else {
         return Ok("never; `kontiki backup rehearse` tries the backups".to_owned());
     };
     let scope = namespace.map(|namespace| format!(", of namespace {} only", printable(&namespace)));
-    let seconds = apimachinery::clock::now().duration_since(time).as_secs().try_into().unwrap_or(0);
-    Ok(format!("{} ago{}", age(seconds), scope.unwrap_or_default()))
+    Ok(format!("{} ago{}", age_of(time), scope.unwrap_or_default()))
 }

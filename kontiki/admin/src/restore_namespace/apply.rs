@@ -287,10 +287,7 @@ impl Restore<'_> {
     }
 
     async fn withdraw(&self, restore: &str) -> Result<()> {
-        match self.cluster.send(Method::DELETE, &format!("{}/{restore}", restores_path()), None).await {
-            Err(error) if has_code(&error, 404) => Ok(()),
-            deleted => deleted.map(drop),
-        }
+        self.cluster.remove(&format!("{}/{restore}", restores_path())).await
     }
 
     /// Waits for the claims that are being filled, and deletes the requests for them.

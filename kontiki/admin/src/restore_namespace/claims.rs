@@ -14,12 +14,12 @@ use kontiki_api::{
     repository::{Catalog, Listed},
     snapshot::Snapshot,
 };
-use kontiki_host::text::age;
 use serde_json::Value;
 
 use super::object::Names;
 use crate::{
     volume::{
+        backups::age_of,
         cluster::Node,
         inventory::is_lost,
         trash::{self, Trashed},
@@ -63,8 +63,7 @@ pub(super) enum Obstacle {
 }
 
 pub(super) fn when(time: Timestamp) -> String {
-    let seconds = u64::try_from(apimachinery::clock::now().duration_since(time).as_secs()).unwrap_or(0);
-    format!("{time:.0} ({} ago)", age(seconds))
+    format!("{time:.0} ({} ago)", age_of(time))
 }
 
 /// The value of the annotation that names a claim's backup.

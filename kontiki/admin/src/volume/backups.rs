@@ -23,7 +23,7 @@ pub(super) fn state_of<'a>(volume: impl Into<Any<'a>>) -> State {
     State::parse(annotation(volume, STATE))
 }
 
-pub(super) fn age_of(time: Timestamp) -> String {
+pub(crate) fn age_of(time: Timestamp) -> String {
     age(apimachinery::clock::now().duration_since(time).as_secs().try_into().unwrap_or(0))
 }
 

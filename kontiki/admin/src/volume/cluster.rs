@@ -78,7 +78,7 @@ impl Cluster {
     }
 
     /// It is empty if the masters do not know the kind.
-    pub(super) async fn list_of<T: DeserializeOwned>(&self, path: &str) -> Result<Vec<T>> {
+    pub(crate) async fn list_of<T: DeserializeOwned>(&self, path: &str) -> Result<Vec<T>> {
         Ok(serde_json::from_value(self.list(path).await?.into())?)
     }
 

@@ -6,7 +6,6 @@ use anyhow::{Context as _, Result, bail, ensure};
 use apimachinery::text::printable;
 use apimachinery::view::{View as _, metadata};
 use client::claim_users::{User, WORKLOADS};
-use http::Method;
 use kontiki_api::build;
 use kontiki_api::condition::{self, READY};
 use kontiki_api::repository::{Listed, Repository};
@@ -19,7 +18,7 @@ use tokio::time::sleep;
 
 use super::backups::state_of;
 use super::catalog;
-use super::cluster::{Cluster, POLL, has_code};
+use super::cluster::{Cluster, POLL};
 use super::inventory::is_lost;
 use crate::volume_objects::{Volume, capacity_of, node_of, origin_of};
 
@@ -290,20 +289,13 @@ async fn carry_out(cluster: &Cluster, requests: Vec<VolumeRestore>, say: &mut dy
     } else {
         say("Cancelling.");
         for followed in &open {
-            remove(cluster, &followed.path).await.context(lost_sight)?;
+            cluster.remove(&followed.path).await.context(lost_sight)?;
         }
         let undone = shutdown::on_signal().run_until_cancelled(follow(cluster, &mut open, &mut errors, say)).await;
         undone.context("interrupted again; the cancellation goes on")?.context(lost_sight)?;
     }
     ensure!(errors.is_empty(), "{}", errors.join("\n"));
     Ok(())
-}
-
-async fn remove(cluster: &Cluster, path: &str) -> Result<()> {
-    match cluster.send(Method::DELETE, path, None).await {
-        Err(error) if !has_code(&error, 404) => Err(error),
-        _ => Ok(()),
-    }
 }
 
 /// Returns when all have ended or are gone.
@@ -326,7 +318,7 @@ async fn follow(
                 Some(Step::Succeeded) => say(&success(followed, &message)),
                 // A failure that was reported here should not stay in `kontiki status`.
                 Some(Step::Failed) => {
-                    remove(cluster, &followed.path).await?;
+                    cluster.remove(&followed.path).await?;
                     errors.push(format!("{message}\nThe data of {} is unchanged.", followed.claims));
                 }
                 _ => errors.push(after_cancellation(cluster, followed).await?),
