@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::framework::caches::resources::CLUSTER_ROLES;
 use crate::framework::plan::{Action, Plan};
-use crate::framework::{Context, Controller, Item, Occurrence, Watch};
+use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch};
 use crate::meta;
 
 /// See the module's documentation.
@@ -69,10 +69,8 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
 
 /// Any role may be one that another one selects. Which of them select is seen when each is looked at, once for many changes: at a
 /// start all roles come one after the other.
-fn of_any(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
-    for entry in occurrence.caches.of(&CLUSTER_ROLES).list() {
-        wake(Item::new(CLUSTER_ROLES, Key::of(&entry.object)));
-    }
+fn of_any(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
+    wake.all(CLUSTER_ROLES, occurrence.caches.of(&CLUSTER_ROLES).list());
 }
 
 #[cfg(test)]

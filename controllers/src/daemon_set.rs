@@ -5,7 +5,6 @@
 //! numbers and messages are upstream's. A node's count of consecutive failures is kept in a pod annotation, so the
 //! back-off survives a leader change.
 
-use client::Key;
 use client::matching::label_selector;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::DaemonSet;
@@ -14,7 +13,7 @@ use serde_json::json;
 use crate::framework::caches::resources::{CONTROLLER_REVISIONS, DAEMON_SETS, NODES, PODS};
 use crate::framework::caches::{Cached, decode};
 use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest, warning};
-use crate::framework::{Context, Controller, Item, Occurrence, Watch, controller_of, itself};
+use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, controller_of, itself};
 use crate::meta;
 use crate::shared::pod_control::{Claim, Owner, patch_metadata, patch_metadata_of, reassign, wake_adopters};
 
@@ -175,19 +174,17 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
 }
 
 /// A node that comes, goes, or may run other pods than before wakes all daemon sets.
-fn of_node(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_node(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if let (Some(before), Some(after)) = (occurrence.before, occurrence.after)
         && DaemonNode::of(before) == DaemonNode::of(after)
     {
         return;
     }
-    for entry in occurrence.caches.of(&DAEMON_SETS).list() {
-        wake(Item::new(DAEMON_SETS, Key::of(&entry.object)));
-    }
+    wake.all(DAEMON_SETS, occurrence.caches.of(&DAEMON_SETS).list());
 }
 
 /// A pod wakes its daemon set; an orphan that is new or was relabelled wakes those that may adopt it.
-fn of_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_pod(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     controller_of(occurrence, KIND, &DAEMON_SETS, wake);
     let selector = |entry: &Cached| label_selector(&decode::<DaemonSet>(&DAEMON_SETS, entry)?.spec.selector);
     wake_adopters(occurrence, &DAEMON_SETS, &selector, wake);

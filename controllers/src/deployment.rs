@@ -16,7 +16,7 @@ use serde_json::json;
 use crate::framework::caches::decode;
 use crate::framework::caches::resources::{DEPLOYMENTS, PODS, REPLICA_SETS};
 use crate::framework::plan::{Action, Plan, PlannedRequest, normal};
-use crate::framework::{Context, Controller, Item, Occurrence, Watch, controller_of, itself};
+use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, controller_of, itself};
 use crate::meta::{self, key};
 use crate::shared::pod_control::{PodView, reassign, views};
 
@@ -248,18 +248,16 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
 }
 
 /// A replica set wakes its deployment; an orphan, all that may adopt it.
-fn of_replica_set(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_replica_set(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     controller_of(occurrence, "Deployment", &DEPLOYMENTS, wake);
     let orphan = |after: &&crate::framework::caches::Cached| meta::controller_uid(&after.object).is_none();
     if occurrence.after.filter(orphan).is_some() {
-        for entry in occurrence.caches.of(&DEPLOYMENTS).in_namespace(&occurrence.key.namespace) {
-            wake(Item::new(DEPLOYMENTS, Key::of(&entry.object)));
-        }
+        wake.all(DEPLOYMENTS, occurrence.caches.of(&DEPLOYMENTS).in_namespace(&occurrence.key.namespace));
     }
 }
 
 /// A Recreate waits for the last old pod: only that it is gone matters.
-fn of_gone_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_gone_pod(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     let (Some(before), None) = (occurrence.before, occurrence.after) else { return };
     let owners = before.object.header().owner_references.iter();
     for owner in owners.filter(|owner| owner.controller && &*owner.kind == "ReplicaSet") {
@@ -267,7 +265,7 @@ fn of_gone_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
         let Some(replica_set) = occurrence.caches.get(&REPLICA_SETS, &key) else { continue };
         for owner in replica_set.object.header().owner_references.iter().filter(|owner| owner.controller) {
             let resource: Resource = DEPLOYMENTS;
-            wake(Item::new(resource, Key::new(occurrence.key.namespace.clone(), &*owner.name)));
+            wake.key(resource, Key::new(occurrence.key.namespace.clone(), &*owner.name));
         }
     }
 }

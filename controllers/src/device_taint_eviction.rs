@@ -18,7 +18,7 @@ use crate::framework::caches::devices::{consumers, results};
 use crate::framework::caches::resources::PODS;
 use crate::framework::caches::{Cached, Caches, Digest, decode, mentions};
 use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest, normal};
-use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
+use crate::framework::{Context, Controller, Occurrence, Waker, Watch, itself};
 use crate::meta::{self, at_revision, reference};
 use crate::shared::forced_deletion::{delete_gracefully, disrupted, patch_status};
 use crate::shared::pod_control::placed_at;
@@ -212,13 +212,11 @@ fn count_victims(caches: &Caches, rule: &DeviceTaintRuleSpec) -> usize {
     tainted.flat_map(|claim| users(caches, &claim)).map(|pod| Key::of(&pod.object)).collect::<BTreeSet<_>>().len()
 }
 
-fn wake_claims(claims: &[Cached], wake: &mut dyn FnMut(Item)) {
-    for claim in claims {
-        wake(Item::new(RESOURCE_CLAIMS, Key::of(&claim.object)));
-    }
+fn wake_claims(claims: &[Cached], wake: &mut Waker<'_>) {
+    wake.all(RESOURCE_CLAIMS, claims);
 }
 
-fn of_slice(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_slice(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     let tainted = occurrence.after.filter(|slice| mentions(slice, NO_EXECUTE));
     if let Some(ResourceSlice { spec, .. }) = tainted.and_then(|slice| decode::<ResourceSlice>(&RESOURCE_SLICES, slice))
     {
@@ -227,7 +225,7 @@ fn of_slice(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
 }
 
 /// The rule comes first, so that its pods are counted before they are gone.
-fn of_rule(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_rule(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     itself(occurrence, wake);
     let [before, after] = [occurrence.before, occurrence.after]
         .map(|rule| Some(decode::<DeviceTaintRule>(&DEVICE_TAINT_RULES, rule?)?.spec));
@@ -237,7 +235,7 @@ fn of_rule(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
 }
 
 /// A claim is reserved for a pod before the pod has its node.
-fn of_bound_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_bound_pod(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if let (Some(before), Some(after)) = (occurrence.before, occurrence.after)
         && node_of(before).is_none()
         && node_of(after).is_some()

@@ -18,7 +18,7 @@ use crate::framework::caches::resources::{
 };
 use crate::framework::caches::{Cached, Digest, decode};
 use crate::framework::plan::Plan;
-use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
+use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
 use crate::meta;
 use crate::proxy_daemon_set::is_per_node;
 use crate::shared::pod_control::{PodView, views};
@@ -120,24 +120,22 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
 }
 
 /// A pod wakes the budgets that select it, and those that did.
-fn of_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_pod(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     for budget in occurrence.caches.of(&POD_DISRUPTION_BUDGETS).in_namespace(&occurrence.key.namespace) {
         if occurrence.both().any(|pod| selects(&budget, pod)) {
-            wake(Item::new(POD_DISRUPTION_BUDGETS, Key::of(&budget.object)));
+            wake.key(POD_DISRUPTION_BUDGETS, Key::of(&budget.object));
         }
     }
 }
 
 /// Who asks for another number of pods wakes every budget of the namespace: to find those that count them costs more.
-fn of_scale(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_scale(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     let budgets = occurrence.caches.of(&POD_DISRUPTION_BUDGETS).in_namespace(&occurrence.key.namespace);
     let replicas = |entry: &Cached| scale::replicas(entry, scale::REPLICAS);
     if budgets.is_empty() || occurrence.before.map(replicas) == occurrence.after.map(replicas) {
         return;
     }
-    for budget in budgets {
-        wake(Item::new(POD_DISRUPTION_BUDGETS, Key::of(&budget.object)));
-    }
+    wake.all(POD_DISRUPTION_BUDGETS, budgets);
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ use crate::framework::caches::resources::{ENDPOINT_SLICES, NODES, PODS, SERVICES
 use crate::framework::caches::{Cached, Caches, decode};
 use crate::framework::plan::merge_diff::{json as to_json, merge_diff, with_list};
 use crate::framework::plan::{Action, Burst, Concurrency, Deletion, Plan, PlannedRequest, warning};
-use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
+use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
 use crate::meta::{self, Names, Strings};
 use crate::pod_digest::backend::Backend;
 use crate::shared::batching::pause_left;
@@ -222,24 +222,22 @@ fn zones(caches: &Caches, pods: &[Arc<Backend>]) -> BTreeMap<String, String> {
 }
 
 /// A slice that someone changed or deleted wakes its Service.
-fn of_slice(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_slice(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     for slice in occurrence.both().filter(|slice| is_ours(slice)) {
         if let Some(name) = slice.object.header().label(SERVICE_NAME) {
-            wake(Item::new(SERVICES, Key::new(occurrence.key.namespace.clone(), name)));
+            wake.key(SERVICES, Key::new(occurrence.key.namespace.clone(), name));
         }
     }
 }
 
 /// A node that is in another zone now wakes every Service if it has pods: that is rare, and any of them may be selected.
-fn of_zone(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_zone(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if occurrence.before.and_then(zone) == occurrence.after.and_then(zone)
         || !occurrence.caches.has_pods_on(&occurrence.key.name)
     {
         return;
     }
-    for service in occurrence.caches.of(&SERVICES).list() {
-        wake(Item::new(SERVICES, Key::of(&service.object)));
-    }
+    wake.all(SERVICES, occurrence.caches.of(&SERVICES).list());
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use crate::framework::caches::decode;
 use crate::framework::caches::resources::{ENDPOINTS, PODS, SERVICES};
 use crate::framework::plan::merge_diff::{json as to_json, merge_diff, with_list};
 use crate::framework::plan::{Action, Deletion, Plan};
-use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
+use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
 use crate::meta::{self, Strings};
 use crate::pod_digest::backend::Backend;
 use crate::shared::batching::pause_left;
@@ -187,8 +187,8 @@ fn ready_uids(endpoints: &Endpoints) -> impl Iterator<Item = Option<&str>> {
 }
 
 /// Endpoints that someone changed or deleted, or whose Service went while nobody looked.
-fn of_endpoints(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
-    wake(Item::new(SERVICES, occurrence.key.clone()));
+fn of_endpoints(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
+    wake.key(SERVICES, occurrence.key.clone());
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PODS};
 use crate::framework::caches::storage::{pod_with_storage, volumes_of};
 use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest, warning};
-use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
+use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
 use crate::meta::{controller_reference, controller_uid, reference};
 
 /// See the module's documentation.
@@ -63,7 +63,7 @@ fn claim(pod: &Pod, key: &Key, template: &PersistentVolumeClaimTemplate) -> Valu
 }
 
 /// A pod's volumes never change.
-fn of_new_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_new_pod(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     let Some(after) = occurrence.after else { return };
     let is_new = occurrence.before.is_none_or(|before| before.object.header().uid != after.object.header().uid);
     if is_new && pod_with_storage(after).is_some() {
@@ -71,11 +71,9 @@ fn of_new_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     }
 }
 
-fn of_deleted_claim(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_deleted_claim(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if occurrence.after.is_none() {
-        for pod in occurrence.caches.pods_using_claim(occurrence.key) {
-            wake(Item::new(PODS, Key::of(&pod.object)));
-        }
+        wake.all(PODS, occurrence.caches.pods_using_claim(occurrence.key));
     }
 }
 

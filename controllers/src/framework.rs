@@ -2,6 +2,9 @@
 //!
 //! Nothing here names a controller.
 
+use std::borrow::Borrow;
+use std::sync::Arc;
+
 use apimachinery::env::Env;
 use client::{Identity, Key, Resource};
 use jiff::Timestamp;
@@ -48,7 +51,30 @@ impl Watch {
 }
 
 /// Names the keys that a change touches.
-pub(crate) type Touched = fn(&Occurrence<'_>, &mut dyn FnMut(Item));
+pub(crate) type Touched = fn(&Occurrence<'_>, &mut Waker<'_>);
+
+/// Puts keys into a controller's queue.
+pub struct Waker<'a>(pub(crate) &'a mut dyn FnMut(Item));
+
+impl Waker<'_> {
+    /// Wakes one key.
+    pub(crate) fn key(&mut self, resource: Resource, key: Key) {
+        (self.0)(Item::new(resource, key));
+    }
+
+    /// Wakes a key that has no namespace.
+    pub(crate) fn named(&mut self, resource: Resource, name: impl Into<Arc<str>>) {
+        self.key(resource, Key::new("", name));
+    }
+
+    /// Wakes the key of each entry. The entries may be of another resource.
+    pub(crate) fn all(&mut self, resource: Resource, entries: impl IntoIterator<Item = impl Borrow<Cached>>) {
+        for entry in entries {
+            let entry: &Cached = entry.borrow();
+            self.key(resource.clone(), Key::of(&entry.object));
+        }
+    }
+}
 
 /// A key of a controller's queue.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -125,16 +151,16 @@ impl From<kube::Error> for Failure {
 }
 
 /// Wakes the object itself.
-pub(crate) fn itself(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
-    wake(Item::new(occurrence.resource.clone(), occurrence.key.clone()));
+pub(crate) fn itself(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
+    wake.key(occurrence.resource.clone(), occurrence.key.clone());
 }
 
 /// Wakes the controller of the object, of the given kind.
-pub(crate) fn controller_of(occurrence: &Occurrence<'_>, kind: &str, resource: &Resource, wake: &mut dyn FnMut(Item)) {
+pub(crate) fn controller_of(occurrence: &Occurrence<'_>, kind: &str, resource: &Resource, wake: &mut Waker<'_>) {
     for entry in occurrence.both() {
         let owners = entry.object.header().owner_references.iter();
         for owner in owners.filter(|owner| owner.controller && &*owner.kind == kind) {
-            wake(Item::new(resource.clone(), Key::new(occurrence.key.namespace.clone(), &*owner.name)));
+            wake.key(resource.clone(), Key::new(occurrence.key.namespace.clone(), &*owner.name));
         }
     }
 }

@@ -20,7 +20,7 @@ use crate::framework::caches::{Cached, Caches, Lookup, finalizers};
 use crate::framework::plan::{
     Action, Concurrency, Deletion, Plan, PlannedRequest, Precondition, Propagation, normal, warning,
 };
-use crate::framework::{Context, Controller, Item, Occurrence, Watch};
+use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
 use crate::meta;
 
 const FOREGROUND: &str = "foregroundDeletion";
@@ -278,8 +278,7 @@ fn waits_for_itself(caches: &Caches, uid: &str) -> bool {
 }
 
 /// An object wakes itself when its owners or its fate changed, its dependents when it leaves, its owners when it left.
-fn woken(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
-    let itself = || Item::new(occurrence.resource.clone(), occurrence.key.clone());
+fn woken(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     let header = |entry: &'_ Cached| -> (bool, usize) {
         (entry.object.header().deleting, entry.object.header().owner_references.len())
     };
@@ -292,7 +291,7 @@ fn woken(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
         (_, None) => false,
     };
     if changed {
-        wake(itself());
+        itself(occurrence, wake);
     }
     let leaves = match occurrence.after {
         None => true,
@@ -301,7 +300,7 @@ fn woken(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     for entry in occurrence.both() {
         if leaves {
             for (resource, dependent) in occurrence.caches.dependents(&entry.object.header().uid) {
-                wake(Item::new(resource, Key::of(&dependent.object)));
+                wake.key(resource, Key::of(&dependent.object));
             }
         }
         // An owner that waits looks again when a dependent is gone, or may have stopped blocking it.
@@ -313,7 +312,7 @@ fn woken(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
         for reference in &entry.object.header().owner_references {
             let Some(served) = occurrence.caches.resource_of(&reference.api_version, &reference.kind) else { continue };
             let namespace: &str = if served.namespaced { &occurrence.key.namespace } else { "" };
-            wake(Item::new(served.resource, Key::new(namespace, &*reference.name)));
+            wake.key(served.resource, Key::new(namespace, &*reference.name));
         }
     }
 }

@@ -28,7 +28,7 @@ use crate::framework::caches::resources::{
 };
 use crate::framework::caches::{Cached, Caches, Lookup};
 use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest, Step};
-use crate::framework::{Context, Controller, Item, Occurrence, Watch};
+use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch};
 use crate::ingress::challenges;
 use crate::ingress::class::NAME as CLASS;
 use crate::ingress::manifests::{MANAGED_BY_LABEL, NODES_ANNOTATION, Spec};
@@ -98,29 +98,25 @@ fn is_absent(caches: &Caches, plural: &str, key: &Key) -> bool {
     }
 }
 
-fn wake_gateways(caches: &Caches, term: Option<&str>, wake: &mut dyn FnMut(Item)) {
-    for entry in entries(caches, &GATEWAYS.plural, term) {
-        wake(Item::new(GATEWAYS, Key::of(&entry.object)));
-    }
+fn wake_gateways(caches: &Caches, term: Option<&str>, wake: &mut Waker<'_>) {
+    wake.all(GATEWAYS, entries(caches, &GATEWAYS.plural, term));
 }
 
-fn wake_listener_sets(caches: &Caches, term: Option<&str>, wake: &mut dyn FnMut(Item)) {
-    for entry in entries(caches, &LISTENER_SETS.plural, term) {
-        wake(Item::new(LISTENER_SETS, Key::of(&entry.object)));
-    }
+fn wake_listener_sets(caches: &Caches, term: Option<&str>, wake: &mut Waker<'_>) {
+    wake.all(LISTENER_SETS, entries(caches, &LISTENER_SETS.plural, term));
 }
 
-fn wake_gateway(gateway: Reference, wake: &mut dyn FnMut(Item)) {
-    wake(Item::new(GATEWAYS, Key::new(gateway.namespace, gateway.name)));
+fn wake_gateway(gateway: Reference, wake: &mut Waker<'_>) {
+    wake.key(GATEWAYS, Key::new(gateway.namespace, gateway.name));
 }
 
-fn wake_gateway_of(set: &Cached, wake: &mut dyn FnMut(Item)) {
+fn wake_gateway_of(set: &Cached, wake: &mut Waker<'_>) {
     if let Some(parent) = set.decode::<ListenerSet>().ok().and_then(|set| set.parent()) {
         wake_gateway(parent, wake);
     }
 }
 
-fn wake_parents(caches: &Caches, route: &Cached, wake: &mut dyn FnMut(Item)) {
+fn wake_parents(caches: &Caches, route: &Cached, wake: &mut Waker<'_>) {
     for parent in route.decode::<Route>().map_or_default(|route| route.references()) {
         if parent.kind == "Gateway" {
             wake_gateway(parent, wake);
@@ -129,27 +125,27 @@ fn wake_parents(caches: &Caches, route: &Cached, wake: &mut dyn FnMut(Item)) {
             if let Some((_, set)) = find(caches, &LISTENER_SETS.plural, &key) {
                 wake_gateway_of(&set, wake);
             }
-            wake(Item::new(LISTENER_SETS, key));
+            wake.key(LISTENER_SETS, key);
         }
     }
 }
 
-fn of_gateway_api(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_gateway_api(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if occurrence.resource.group != GROUP {
         return;
     }
     let (caches, key) = (occurrence.caches, occurrence.key);
     match &*occurrence.resource.plural {
         "gateways" => {
-            wake(Item::new(GATEWAYS, key.clone()));
+            wake.key(GATEWAYS, key.clone());
             wake_listener_sets(caches, Some(&term("Gateway", &key.namespace, &key.name)), wake);
         }
         "listenersets" => {
-            wake(Item::new(LISTENER_SETS, key.clone()));
+            wake.key(LISTENER_SETS, key.clone());
             occurrence.both().for_each(|set| wake_gateway_of(set, wake));
         }
         "gatewayclasses" => {
-            wake(Item::new(GATEWAY_CLASSES, key.clone()));
+            wake.key(GATEWAY_CLASSES, key.clone());
             wake_gateways(caches, None, wake);
             wake_listener_sets(caches, None, wake);
         }
@@ -167,17 +163,15 @@ fn of_gateway_api(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     }
 }
 
-fn of_definition(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_definition(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if occurrence.key.name.ends_with(GROUP) {
-        wake(Item::new(GATEWAY_CLASSES, Key::new("", CLASS)));
-        for class in entries(occurrence.caches, &GATEWAY_CLASSES.plural, None) {
-            wake(Item::new(GATEWAY_CLASSES, Key::of(&class.object)));
-        }
+        wake.named(GATEWAY_CLASSES, CLASS);
+        wake.all(GATEWAY_CLASSES, entries(occurrence.caches, &GATEWAY_CLASSES.plural, None));
         wake_gateways(occurrence.caches, None, wake);
     }
 }
 
-fn of_config_map(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_config_map(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if challenges::is_key(occurrence.key) {
         return wake_gateways(occurrence.caches, None, wake);
     }
@@ -186,21 +180,21 @@ fn of_config_map(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     wake_gateways(occurrence.caches, (!concerns_policy).then_some(&term), wake);
 }
 
-fn of_namespace(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_namespace(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     let changed = |(before, after): (&Cached, &Cached)| before.object.header().labels != after.object.header().labels;
     if occurrence.before.zip(occurrence.after).is_none_or(changed) {
         wake_gateways(occurrence.caches, None, wake);
     }
 }
 
-fn of_node(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_node(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if changes_release(occurrence) {
         wake_gateways(occurrence.caches, None, wake);
     }
 }
 
 /// Also a user's object that had the name of one of a proxy's.
-fn of_owned(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_owned(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     let Key { namespace, name } = occurrence.key;
     if !name.contains("-kontiki") {
         return;
@@ -208,12 +202,12 @@ fn of_owned(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     for gateway in entries(occurrence.caches, &GATEWAYS.plural, None) {
         let header = gateway.object.header();
         if *header.namespace == **namespace && name.starts_with(&proxy_name(&header.name)) {
-            wake(Item::new(GATEWAYS, Key::of(&gateway.object)));
+            wake.key(GATEWAYS, Key::of(&gateway.object));
         }
     }
 }
 
-fn of_referenced(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_referenced(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if occurrence.caches.served_resource(GROUP, &GATEWAYS.plural).is_none() {
         return;
     }

@@ -17,7 +17,7 @@ use crate::framework::caches::resources::{
 };
 use crate::framework::caches::{Cached, Caches, decode, mentions};
 use crate::framework::plan::{Action, Plan, PlannedRequest, normal, warning};
-use crate::framework::{Context, Controller, Item, Occurrence, Watch};
+use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch};
 use crate::meta::{self, at_revision, reference};
 
 mod definitions;
@@ -74,48 +74,46 @@ pub static CONTROLLER: Controller = Controller {
 };
 
 /// The resources that get their caches from discovery.
-fn of_discovered(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_discovered(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if occurrence.resource.group == GROUP {
-        wake(Item::new(CHARTS, occurrence.key.clone()));
+        wake.key(CHARTS, occurrence.key.clone());
     } else if let Some((namespace, name)) =
         occurrence.key.name.strip_prefix(BINDING_PREFIX).and_then(|rest| rest.split_once(':'))
     {
-        wake(Item::new(CHARTS, Key::new(namespace, name)));
+        wake.key(CHARTS, Key::new(namespace, name));
     }
 }
 
-fn of_definition(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_definition(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if occurrence.key.name.ends_with(GROUP) {
-        wake(Item::new(CUSTOM_RESOURCE_DEFINITIONS, Key::new("", GROUP)));
+        wake.named(CUSTOM_RESOURCE_DEFINITIONS, GROUP);
     }
 }
 
-fn of_namespace(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_namespace(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     // It always exists, so every new leader comes by here.
     if &*occurrence.key.name == "kube-system" {
-        wake(Item::new(CUSTOM_RESOURCE_DEFINITIONS, Key::new("", GROUP)));
+        wake.named(CUSTOM_RESOURCE_DEFINITIONS, GROUP);
     }
     if occurrence.after.is_some_and(|namespace| namespace.object.header().deleting) {
-        for chart in occurrence.caches.of(&CHARTS).in_namespace(&occurrence.key.name) {
-            wake(Item::new(CHARTS, Key::of(&chart.object)));
-        }
+        wake.all(CHARTS, occurrence.caches.of(&CHARTS).in_namespace(&occurrence.key.name));
     }
 }
 
-fn of_secret(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_secret(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     of_part(occurrence, wake);
     for resource in [CHARTS, CONFIGS] {
         for entry in occurrence.caches.of(&resource).in_namespace(&occurrence.key.namespace) {
             if mentions(&entry, &format!("\"{}\"", occurrence.key.name)) {
-                wake(Item::new(CHARTS, Key::of(&entry.object)));
+                wake.key(CHARTS, Key::of(&entry.object));
             }
         }
     }
 }
 
-fn of_part(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_part(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     for name in occurrence.both().filter_map(|entry| entry.object.header().label(CHART_LABEL)) {
-        wake(Item::new(CHARTS, Key::new(occurrence.key.namespace.clone(), name)));
+        wake.key(CHARTS, Key::new(occurrence.key.namespace.clone(), name));
     }
 }
 

@@ -28,7 +28,7 @@ use crate::framework::caches::resources::{
 };
 use crate::framework::caches::{Cached, Caches};
 use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest, warning};
-use crate::framework::{Context, Controller, Item, Occurrence, Watch};
+use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch};
 use crate::meta::{Strings, at_revision, fnv1a};
 
 pub(crate) mod challenges;
@@ -77,67 +77,57 @@ pub(crate) fn proxy_key() -> Key {
     Key::new(NAMESPACE, PROXY)
 }
 
-fn proxy_item() -> Item {
-    Item::new(DEPLOYMENTS, proxy_key())
+fn wake_ingresses(caches: &Caches, wake: &mut Waker<'_>) {
+    wake.all(INGRESSES, caches.of(&INGRESSES).list());
 }
 
-fn class_item() -> Item {
-    Item::new(INGRESS_CLASSES, Key::new("", class::NAME))
+fn of_ingress(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
+    wake.key(DEPLOYMENTS, proxy_key());
+    wake.key(INGRESSES, occurrence.key.clone());
 }
 
-fn wake_ingresses(caches: &Caches, wake: &mut dyn FnMut(Item)) {
-    for entry in caches.of(&INGRESSES).list() {
-        wake(Item::new(INGRESSES, Key::of(&entry.object)));
-    }
-}
-
-fn of_ingress(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
-    wake(proxy_item());
-    wake(Item::new(INGRESSES, occurrence.key.clone()));
-}
-
-fn of_class(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
-    wake(class_item());
-    wake(proxy_item());
+fn of_class(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
+    wake.named(INGRESS_CLASSES, class::NAME);
+    wake.key(DEPLOYMENTS, proxy_key());
     wake_ingresses(occurrence.caches, wake);
 }
 
-fn of_claim(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_claim(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     let spec = |entry: Option<&Cached>| Some(entry?.decode::<HostClaim>().ok()?.spec);
     if spec(occurrence.before) != spec(occurrence.after) {
-        wake(proxy_item());
+        wake.key(DEPLOYMENTS, proxy_key());
     }
-    wake(Item::new(HOST_CLAIMS, occurrence.key.clone()));
+    wake.key(HOST_CLAIMS, occurrence.key.clone());
 }
 
 /// In a new cluster, nothing else would cause the class to be created.
-fn of_namespace(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_namespace(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if &*occurrence.key.name == NAMESPACE {
-        wake(class_item());
+        wake.named(INGRESS_CLASSES, class::NAME);
     }
 }
 
-fn of_node(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_node(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if changes_release(occurrence) {
-        wake(proxy_item());
+        wake.key(DEPLOYMENTS, proxy_key());
     }
 }
 
-fn of_own(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_own(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     let Key { namespace, name } = occurrence.key;
     if &**namespace == NAMESPACE && name.starts_with(PROXY) {
-        wake(proxy_item());
+        wake.key(DEPLOYMENTS, proxy_key());
         if [SERVICES, DEPLOYMENTS].contains(occurrence.resource) {
             wake_ingresses(occurrence.caches, wake);
         }
     }
 }
 
-fn of_referenced(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_referenced(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     of_own(occurrence, wake);
     let ingresses = occurrence.caches.of(&INGRESSES);
     if !ingresses.is_empty() && touched_terms(occurrence).iter().any(|term| ingresses.count_by_term(term) > 0) {
-        wake(proxy_item());
+        wake.key(DEPLOYMENTS, proxy_key());
     }
 }
 

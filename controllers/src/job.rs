@@ -17,7 +17,7 @@ use serde_json::json;
 use crate::framework::caches::resources::{JOBS, PODS};
 use crate::framework::caches::{Cached, decode};
 use crate::framework::plan::{Concurrency, Plan, PlannedRequest};
-use crate::framework::{Context, Controller, Item, Occurrence, Watch, controller_of, itself};
+use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, controller_of, itself};
 use crate::shared::pod_control::{Claim, Owner, patch_metadata, reassign, wake_adopters};
 use crate::shared::wall_clock;
 
@@ -169,7 +169,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
 }
 
 /// A pod wakes its Job; an orphan that is new or was relabelled wakes those that may adopt it.
-fn of_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_pod(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     controller_of(occurrence, KIND, &JOBS, wake);
     wake_adopters(occurrence, &JOBS, &|entry| label_selector(&decode::<Job>(&JOBS, entry)?.spec?.selector?), wake);
 }

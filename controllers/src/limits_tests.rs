@@ -145,6 +145,11 @@ fn an_orphan_has_few_of_its_possible_owners_decoded() {
     let occurrence =
         crate::framework::Occurrence { caches: &caches, resource: &PODS, key: &key, before: None, after: pod.as_ref() };
     let mut unchecked = 0;
-    crate::shared::pod_control::wake_adopters(&occurrence, &REPLICA_SETS, &|_| None, &mut |_| unchecked += 1);
+    crate::shared::pod_control::wake_adopters(
+        &occurrence,
+        &REPLICA_SETS,
+        &|_| None,
+        &mut crate::framework::Waker(&mut |_| unchecked += 1),
+    );
     assert_eq!(unchecked, 9);
 }

@@ -20,7 +20,7 @@ use crate::framework::caches::load_balancers::{BALANCED, NODE_ADDRESS, node_term
 use crate::framework::caches::resources::{ENDPOINT_SLICES, NODES, SERVICES};
 use crate::framework::caches::{Caches, decode, mentions};
 use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest, normal, warning};
-use crate::framework::{Context, Controller, Item, Occurrence, Watch};
+use crate::framework::{Context, Controller, Occurrence, Waker, Watch};
 use crate::meta;
 
 mod allocation;
@@ -178,15 +178,15 @@ fn write_status(service: &Service, ingress: &[LoadBalancerIngress], own: Vec<Val
     Action::patch_status(SERVICES, key(service), patch)
 }
 
-fn wake_all(wake: &mut dyn FnMut(Item)) {
-    wake(Item::new(SERVICES, Key::new("", "")));
+fn wake_all(wake: &mut Waker<'_>) {
+    wake.named(SERVICES, "");
 }
 
 fn has_balanced(caches: &Caches) -> bool {
     caches.of(&SERVICES).count_by_term(BALANCED) > 0
 }
 
-fn of_service(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_service(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if occurrence
         .both()
         .any(|entry| ["LoadBalancer\"", "odePort\"", "\"externalIPs\""].iter().any(|it| mentions(entry, it)))
@@ -195,7 +195,7 @@ fn of_service(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     }
 }
 
-fn of_node(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_node(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if !has_balanced(occurrence.caches) {
         return;
     }
@@ -207,7 +207,7 @@ fn of_node(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
 }
 
 /// Without a pool, a Service with the traffic policy Local is published only at the nodes of its endpoints.
-fn of_slice(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_slice(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     let caches = occurrence.caches;
     if !has_balanced(caches) || !caches.options().load_balancer.pool.is_empty() {
         return;

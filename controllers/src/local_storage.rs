@@ -46,7 +46,7 @@ use crate::framework::caches::resources::{
 };
 use crate::framework::caches::{self, Caches, mentions};
 use crate::framework::plan::{Concurrency, Plan, PlannedRequest, key_of};
-use crate::framework::{Context, Controller, Item, Occurrence, Watch};
+use crate::framework::{Context, Controller, Occurrence, Waker, Watch};
 use crate::shared::storage_objects::{about, annotation, bytes, delete, is_block, json_of, patch, size};
 use crate::shared::storage_tasks::{self, Deletions, LOCAL_OWNER, is_reporting, report_of, reporting_nodes};
 
@@ -175,16 +175,12 @@ fn reconcile_node(context: &Context<'_>, name: &str) -> Plan {
     work.plan
 }
 
-fn node_item(name: impl Into<std::sync::Arc<str>>) -> Item {
-    Item::new(NODES, Key::new("", name))
+fn wake_classes(wake: &mut Waker<'_>) {
+    wake.named(CSI_DRIVERS, DRIVER);
+    wake.named(STORAGE_CLASSES, CREATE_CLASSES);
 }
 
-fn wake_classes(wake: &mut dyn FnMut(Item)) {
-    wake(Item::new(CSI_DRIVERS, Key::new("", DRIVER)));
-    wake(Item::new(STORAGE_CLASSES, Key::new("", CREATE_CLASSES)));
-}
-
-fn of_node(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_node(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     let (caches, name) = (occurrence.caches, &occurrence.key.name);
     let [reported, reports] =
         [occurrence.before, occurrence.after].map(|node| node.is_some_and(|it| is_reporting(caches, it)));
@@ -192,118 +188,114 @@ fn of_node(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
         wake_classes(wake);
     }
     if reported || reports || caches.of(&PERSISTENT_VOLUMES).count_by_term(&[TERM, &**name].concat()) > 0 {
-        wake(node_item(name.clone()));
+        wake.named(NODES, name.clone());
     }
 }
 
-fn of_node_storage(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_node_storage(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if occurrence.before.is_none() {
         wake_classes(wake);
     }
-    wake(node_item(occurrence.key.name.clone()));
-    for rehearsal in occurrence.caches.of(&BACKUP_REHEARSALS).list() {
-        wake(Item::new(BACKUP_REHEARSALS, Key::of(&rehearsal.object)));
-    }
+    wake.named(NODES, occurrence.key.name.clone());
+    wake.all(BACKUP_REHEARSALS, occurrence.caches.of(&BACKUP_REHEARSALS).list());
 }
 
-fn of_rehearsal(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
-    wake(Item::new(BACKUP_REHEARSALS, occurrence.key.clone()));
-    occurrence.both().flat_map(|entry| rehearsals::running(entry)).for_each(|trial| wake(node_item(trial.node)));
+fn of_rehearsal(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
+    wake.key(BACKUP_REHEARSALS, occurrence.key.clone());
+    occurrence.both().flat_map(|entry| rehearsals::running(entry)).for_each(|trial| wake.named(NODES, trial.node));
 }
 
 /// Wakes the objects that show a claim's backups, and the node that makes them.
-fn wake_backups(caches: &Caches, claim: &Key, wake: &mut dyn FnMut(Item)) {
-    wake(Item::new(VOLUME_BACKUP_POLICIES, claim.clone()));
-    caches.volumes_claimed_by(claim).iter().filter_map(|volume| node_of(volume)).for_each(|node| wake(node_item(node)));
+fn wake_backups(caches: &Caches, claim: &Key, wake: &mut Waker<'_>) {
+    wake.key(VOLUME_BACKUP_POLICIES, claim.clone());
+    caches
+        .volumes_claimed_by(claim)
+        .iter()
+        .filter_map(|volume| node_of(volume))
+        .for_each(|node| wake.named(NODES, node));
 }
 
-fn of_policy(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_policy(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     wake_backups(occurrence.caches, occurrence.key, wake);
 }
 
-fn of_backup(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_backup(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     for (claim, is_request) in occurrence.both().filter_map(|entry| caches::storage_tasks::claim_of_backup(entry)) {
         match is_request {
             true => wake_backups(occurrence.caches, &claim, wake),
-            false => wake(Item::new(VOLUME_BACKUP_POLICIES, claim)),
+            false => wake.key(VOLUME_BACKUP_POLICIES, claim),
         }
     }
 }
 
-fn of_volume(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_volume(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     for entry in occurrence.both() {
-        node_of(entry).into_iter().for_each(|node| wake(node_item(node)));
+        node_of(entry).into_iter().for_each(|node| wake.named(NODES, node));
         let claim = Some(key_of(PersistentVolume::of(&json_of(entry)).spec().claim_ref()))
             .filter(|claim| !claim.name.is_empty());
-        claim.into_iter().for_each(|claim| wake(Item::new(VOLUME_BACKUP_POLICIES, claim)));
+        claim.into_iter().for_each(|claim| wake.key(VOLUME_BACKUP_POLICIES, claim));
     }
 }
 
-fn of_claim(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
-    occurrence.both().filter_map(|claim| node_of(claim)).for_each(|node| wake(node_item(node)));
-    wake(Item::new(VOLUME_BACKUP_POLICIES, occurrence.key.clone()));
+fn of_claim(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
+    occurrence.both().filter_map(|claim| node_of(claim)).for_each(|node| wake.named(NODES, node));
+    wake.key(VOLUME_BACKUP_POLICIES, occurrence.key.clone());
     let claim = occurrence.after.or(occurrence.before).map_or_default(json_of);
     match Claim::of(&claim).spec().volume_name() {
-        "" => wake(Item::new(PERSISTENT_VOLUME_CLAIMS, occurrence.key.clone())),
+        "" => wake.key(PERSISTENT_VOLUME_CLAIMS, occurrence.key.clone()),
         name => {
             let volume = occurrence.caches.get(&PERSISTENT_VOLUMES, &Key::new("", name));
             if let Some(node) = volume.and_then(|volume| node_of(&volume)) {
-                wake(node_item(node));
+                wake.named(NODES, node);
             }
         }
     }
 }
 
-fn of_class(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
-    wake(Item::new(STORAGE_CLASSES, Key::new("", classes::DEFAULT)));
+fn of_class(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
+    wake.named(STORAGE_CLASSES, classes::DEFAULT);
     if occurrence.after.is_none() {
-        wake(Item::new(STORAGE_CLASSES, Key::new("", RESTORE_CLASSES)));
+        wake.named(STORAGE_CLASSES, RESTORE_CLASSES);
     }
     if occurrence.both().any(|class| mentions(class, DRIVER)) {
-        reporting_nodes(occurrence.caches).into_iter().for_each(|node| wake(node_item(node)));
+        reporting_nodes(occurrence.caches).into_iter().for_each(|node| wake.named(NODES, node));
     }
     if occurrence.both().any(|class| mentions(class, kontiki_api::volume_backup::annotation::EVERY)) {
-        for claim in occurrence.caches.of(&PERSISTENT_VOLUME_CLAIMS).list() {
-            wake(Item::new(VOLUME_BACKUP_POLICIES, Key::of(&claim.object)));
-        }
+        wake.all(VOLUME_BACKUP_POLICIES, occurrence.caches.of(&PERSISTENT_VOLUME_CLAIMS).list());
     }
 }
 
-fn of_snapshot_api(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_snapshot_api(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     let (caches, resource) = (occurrence.caches, occurrence.resource);
     if resource.group != VOLUME_SNAPSHOTS.group {
         return;
     }
     if *resource == VOLUME_SNAPSHOT_CLASSES {
-        return caches
-            .of(&VOLUME_SNAPSHOTS)
-            .list()
-            .iter()
-            .for_each(|it| wake(Item::new(VOLUME_SNAPSHOTS, Key::of(&it.object))));
+        return wake.all(VOLUME_SNAPSHOTS, caches.of(&VOLUME_SNAPSHOTS).list());
     }
     for entry in occurrence.both() {
         let object = json_of(entry);
         if *resource == VOLUME_SNAPSHOTS {
-            wake(Item::new(VOLUME_SNAPSHOTS, occurrence.key.clone()));
-            wake(Item::new(VOLUME_SNAPSHOT_CONTENTS, Key::new("", snapshots::content_name(&object))));
+            wake.key(VOLUME_SNAPSHOTS, occurrence.key.clone());
+            wake.named(VOLUME_SNAPSHOT_CONTENTS, snapshots::content_name(&object));
         } else if *resource == VOLUME_SNAPSHOT_CONTENTS {
-            wake(Item::new(VOLUME_SNAPSHOT_CONTENTS, occurrence.key.clone()));
-            wake(Item::new(VOLUME_SNAPSHOTS, key_of(VolumeSnapshotContent::of(&object).spec().volume_snapshot_ref())));
-            node_of_content(entry).into_iter().for_each(|node| wake(node_item(node)));
+            wake.key(VOLUME_SNAPSHOT_CONTENTS, occurrence.key.clone());
+            wake.key(VOLUME_SNAPSHOTS, key_of(VolumeSnapshotContent::of(&object).spec().volume_snapshot_ref()));
+            node_of_content(entry).into_iter().for_each(|node| wake.named(NODES, node));
         }
     }
 }
 
-fn of_driver(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_driver(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if &*occurrence.key.name == DRIVER {
-        wake(Item::new(CSI_DRIVERS, occurrence.key.clone()));
+        wake.key(CSI_DRIVERS, occurrence.key.clone());
     }
 }
 
-fn of_capacity(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_capacity(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     for entry in occurrence.both().filter(|entry| capacity::is_ours(entry)) {
         for owner in &entry.object.header().owner_references {
-            wake(node_item(&*owner.name));
+            wake.named(NODES, &*owner.name);
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::framework::caches::AggregatedApi;
 use crate::framework::caches::resources::{EVENTS, NAMESPACES, PODS};
 use crate::framework::plan::merge_diff::{json as to_json, merge_diff};
 use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest, Precondition};
-use crate::framework::{Context, Controller, Failure, Item, Occurrence, Watch, itself};
+use crate::framework::{Context, Controller, Failure, Item, Occurrence, Waker, Watch, itself};
 
 const FINALIZER: &str = "kubernetes";
 const DISCOVERY_FAILURE: &str = "NamespaceDeletionDiscoveryFailure";
@@ -267,14 +267,14 @@ fn content(context: &Context<'_>, resource: &Resource, namespace: &str) -> Optio
 }
 
 /// Every object that leaves a terminating namespace brings its end nearer.
-fn of_gone_content(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_gone_content(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if occurrence.key.namespace.is_empty() || occurrence.after.is_some_and(|after| !after.object.header().deleting) {
         return;
     }
     let key = Key::new("", occurrence.key.namespace.clone());
     let namespace = occurrence.caches.get(&NAMESPACES, &key);
     if namespace.is_some_and(|namespace| namespace.object.header().deleting) {
-        wake(Item::new(NAMESPACES, key));
+        wake.key(NAMESPACES, key);
     }
 }
 

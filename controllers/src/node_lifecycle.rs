@@ -20,7 +20,7 @@ use crate::framework::caches::resources::{LEASES, NODES, PODS};
 use crate::framework::caches::{Cached, Digest, decode, mentions, observers};
 use crate::framework::plan::merge_diff::json as to_json;
 use crate::framework::plan::{Action, Plan, normal};
-use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
+use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
 use crate::meta;
 use crate::node_health::{is_well, readiness};
 use kontiki_api::{
@@ -253,13 +253,13 @@ fn missed_the_start(context: &Context<'_>, entry: &Cached, node: &Node) -> bool 
     })
 }
 
-fn all_nodes(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn all_nodes(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     let is_same = occurrence.before.zip(occurrence.after).is_some_and(|(before, after)| {
         let both = decode::<Node>(&NODES, before).zip(decode::<Node>(&NODES, after));
         both.is_some_and(|(before, after)| disruption::summary(&before) == disruption::summary(&after))
     });
     if !is_same {
-        wake(Item::new(NODES, Key::new("", ALL_NODES)));
+        wake.named(NODES, ALL_NODES);
     }
 }
 
@@ -279,33 +279,33 @@ fn essence(mut pod: Pod) -> Pod {
     pod
 }
 
-fn of_lease(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_lease(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if &*occurrence.key.namespace != heartbeat::NAMESPACE {
         return;
     }
 
     // A renewal needs no look: the appointment made at the last one finds the lease renewed and makes the next.
     if occurrence.before.is_none() || occurrence.after.is_none() {
-        wake(Item::new(NODES, Key::new("", occurrence.key.name.clone())));
+        wake.named(NODES, occurrence.key.name.clone());
     }
 
     let missed = |lease: Option<&Cached>| lease.map_or_default(|it| observers::named(it, MISSED_ANNOTATION));
     let before = missed(occurrence.before);
     let after = missed(occurrence.after);
     if before != after {
-        before.into_iter().chain(after).for_each(|node| wake(Item::new(NODES, Key::new("", node))));
+        before.into_iter().chain(after).for_each(|node| wake.named(NODES, node));
     }
 }
 
 /// A pod that comes to a node that is not well, becomes ready there or leaves may have to be moved.
-fn of_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_pod(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     let sight = |entry: &Cached| match &entry.projection {
         Digest::Pod(digest) => Some((digest.node.clone(), digest.ready_since.is_some(), digest.deletion)),
         Digest::None | Digest::Selector(_) | Digest::Budget(_) => None,
     };
     let Some(after) = occurrence.after.and_then(sight) else { return };
     if occurrence.caches.is_unwell(&after.0) && occurrence.before.and_then(sight).as_ref() != Some(&after) {
-        wake(Item::new(NODES, Key::new("", &*after.0)));
+        wake.named(NODES, &*after.0);
     }
 }
 

@@ -18,7 +18,7 @@ use crate::framework::caches::decode;
 use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, STORAGE_CLASSES};
 use crate::framework::caches::storage::{claim_of, volume_of};
 use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest};
-use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
+use crate::framework::{Context, Controller, Occurrence, Waker, Watch, itself};
 use crate::meta::at_revision;
 
 mod binding;
@@ -107,48 +107,44 @@ fn phase(context: &Context<'_>, phase: &str, message: Option<&str>) -> Value {
     json!({"status": {"phase": phase, "message": message, "lastPhaseTransitionTime": Time(context.now)}})
 }
 
-fn class_item(name: &str) -> Item {
-    Item::new(STORAGE_CLASSES, Key::new("", name))
-}
-
-fn of_claim(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_claim(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     itself(occurrence, wake);
-    for volume in occurrence.caches.volumes_claimed_by(occurrence.key) {
-        wake(Item::new(PERSISTENT_VOLUMES, Key::of(&volume.object)));
-    }
+    wake.all(PERSISTENT_VOLUMES, occurrence.caches.volumes_claimed_by(occurrence.key));
     if let Some(claim) = occurrence.after.and_then(|entry| claim_of(entry)).filter(|claim| claim.volume.is_empty()) {
-        wake(class_item(&claim.request.class));
+        wake.named(STORAGE_CLASSES, claim.request.class.as_str());
     }
 }
 
-fn of_volume(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_volume(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     itself(occurrence, wake);
-    for claim in occurrence.caches.naming_volume(&PERSISTENT_VOLUME_CLAIMS, &occurrence.key.name) {
-        wake(Item::new(PERSISTENT_VOLUME_CLAIMS, Key::of(&claim.object)));
-    }
+    wake.all(
+        PERSISTENT_VOLUME_CLAIMS,
+        occurrence.caches.naming_volume(&PERSISTENT_VOLUME_CLAIMS, &occurrence.key.name),
+    );
     let [before, after] = [occurrence.before, occurrence.after].map(|entry| volume_of(entry?));
     if let Some(volume) = after.as_ref().filter(|volume| volume.is_available()) {
-        wake(class_item(&volume.offer.class));
+        wake.named(STORAGE_CLASSES, volume.offer.class.as_str());
     }
     let kept = after.as_ref().filter(|volume| !volume.deleting).and_then(|volume| volume.claim.as_ref());
     if let Some(lost) = before.as_ref().and_then(|volume| volume.claim.as_ref()).filter(|lost| Some(*lost) != kept) {
         // A claim that has lost its reservation looks for another volume.
         let claim = occurrence.caches.get(&PERSISTENT_VOLUME_CLAIMS, &lost.key).and_then(|entry| claim_of(&entry));
         if let Some(claim) = claim {
-            wake(class_item(&claim.request.class));
+            wake.named(STORAGE_CLASSES, claim.request.class.as_str());
         }
     }
     for claim in [before, after].into_iter().filter_map(|volume| volume?.claim) {
-        wake(Item::new(PERSISTENT_VOLUME_CLAIMS, claim.key));
+        wake.key(PERSISTENT_VOLUME_CLAIMS, claim.key);
     }
 }
 
 /// Claims without a class are woken too: this one may be the new default.
-fn of_class(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_class(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     itself(occurrence, wake);
-    for claim in [&*occurrence.key.name, ""].into_iter().flat_map(|class| occurrence.caches.pending_claims(class)) {
-        wake(Item::new(PERSISTENT_VOLUME_CLAIMS, Key::of(&claim.object)));
-    }
+    wake.all(
+        PERSISTENT_VOLUME_CLAIMS,
+        [&*occurrence.key.name, ""].into_iter().flat_map(|class| occurrence.caches.pending_claims(class)),
+    );
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::framework::caches::resources::{NODES, PODS};
 use crate::framework::caches::{Cached, Digest, decode, mentions};
 use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest, Precondition};
-use crate::framework::{Context, Controller, Item, Occurrence, Watch};
+use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch};
 use crate::node_health;
 use crate::pod_digest::condition;
 use crate::shared::forced_deletion::{
@@ -179,7 +179,7 @@ fn is_out_of_service(entry: &Cached) -> bool {
     decode::<Node>(&NODES, entry).is_some_and(|node| node_health::is_out_of_service(&node))
 }
 
-fn scheduled(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn scheduled(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     let Some(Digest::Pod(digest)) = occurrence.after.map(|after| &after.projection) else { return };
     let is_terminating = digest.deletion.is_some();
     let is_garbage = if digest.node.is_empty() {
@@ -189,17 +189,15 @@ fn scheduled(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
         node.is_none_or(|node| is_terminating && is_out_of_service(&node))
     };
     if is_garbage || (!is_terminating && occurrence.after.is_some_and(|pod| mentions(pod, BY_TAINT))) {
-        wake(Item::new(PODS, occurrence.key.clone()));
+        wake.key(PODS, occurrence.key.clone());
     }
 }
 
-fn of_node(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_node(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if occurrence.after.is_some_and(|node| !is_out_of_service(node)) {
         return;
     }
-    for entry in occurrence.caches.pods_on(&occurrence.key.name) {
-        wake(Item::new(PODS, Key::of(&entry.object)));
-    }
+    wake.all(PODS, occurrence.caches.pods_on(&occurrence.key.name));
 }
 
 #[cfg(test)]

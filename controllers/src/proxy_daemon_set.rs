@@ -19,7 +19,7 @@ use crate::framework::caches::resources::{DAEMON_SETS, DEPLOYMENTS, NODES, SERVI
 use crate::framework::caches::{Cached, Caches};
 use crate::framework::plan::merge_diff::merge_diff;
 use crate::framework::plan::{Action, Plan, PlannedRequest, warning};
-use crate::framework::{Controller, Item, Occurrence, Watch};
+use crate::framework::{Controller, Occurrence, Waker, Watch};
 use crate::ingress::manifests::PROXY_LABEL;
 use crate::ingress::proxy::deletion;
 use crate::load_balancer::{NO_NODES, NODES_MAX, is_undecided};
@@ -65,17 +65,15 @@ fn may_serve(node: &Cached) -> bool {
     header.label(IMAGE_NODE_LABEL).is_some() && header.label(EXCLUDE_LABEL).is_none()
 }
 
-fn of_namesake(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_namesake(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if occurrence.key.name.contains("kontiki") {
-        wake(Item::new(DEPLOYMENTS, occurrence.key.clone()));
+        wake.key(DEPLOYMENTS, occurrence.key.clone());
     }
 }
 
-fn of_node(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_node(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if occurrence.before.map(may_serve) != occurrence.after.map(may_serve) {
-        for service in occurrence.caches.of(&SERVICES).by_term(BALANCED).into_iter().filter(is_of_proxy) {
-            wake(Item::new(DEPLOYMENTS, Key::of(&service.object)));
-        }
+        wake.all(DEPLOYMENTS, occurrence.caches.of(&SERVICES).by_term(BALANCED).into_iter().filter(is_of_proxy));
     }
 }
 

@@ -10,7 +10,7 @@ use client::Key;
 use serde_json::Value;
 
 use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PODS};
-use crate::framework::{Controller, Item, Occurrence, Watch, itself};
+use crate::framework::{Controller, Occurrence, Waker, Watch, itself};
 use crate::shared::protection::{Protection, User, protect, used_names, wake_waiting};
 
 /// See the module's documentation.
@@ -56,7 +56,7 @@ fn names(pod: &Value) -> Vec<String> {
     volumes.filter_map(claim).collect()
 }
 
-fn of_going_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_going_pod(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if occurrence.after.is_some_and(|after| !after.object.header().deleting) {
         return;
     }

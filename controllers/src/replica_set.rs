@@ -17,7 +17,7 @@ use serde_json::json;
 use crate::framework::caches::resources::{PODS, REPLICA_SETS};
 use crate::framework::caches::{Cached, Caches, decode};
 use crate::framework::plan::{Action, Burst, Concurrency, Plan, PlannedRequest};
-use crate::framework::{Context, Controller, Failure, Item, Occurrence, Watch, controller_of, itself};
+use crate::framework::{Context, Controller, Failure, Item, Occurrence, Waker, Watch, controller_of, itself};
 use crate::meta::{self, Names};
 use crate::pod_digest::PodDigest;
 use crate::shared::batching::pause_left;
@@ -196,7 +196,7 @@ fn related_pods(caches: &Caches, replica_set: &ReplicaSet) -> Vec<Cached> {
 }
 
 /// A pod wakes its replica set; an orphan that is new or was relabelled wakes those that may adopt it.
-pub(crate) fn of_pod(kind: &Kind, occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+pub(crate) fn of_pod(kind: &Kind, occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     controller_of(occurrence, kind.name, &kind.resource, wake);
     wake_adopters(occurrence, &kind.resource, &|entry| label_selector(&(kind.read)(entry)?.spec.selector), wake);
 }

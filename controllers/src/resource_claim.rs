@@ -12,7 +12,7 @@ use crate::framework::caches::devices::{consumers, is_allocated, may_have_claims
 use crate::framework::caches::resources::PODS;
 use crate::framework::caches::{Cached, Caches, Digest, decode};
 use crate::framework::plan::{Action, Concurrency, Deletion, Plan, PlannedRequest, Precondition};
-use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
+use crate::framework::{Context, Controller, Occurrence, Waker, Watch, itself};
 use crate::meta::at_revision;
 
 mod pods;
@@ -107,7 +107,7 @@ fn has_done_owner(caches: &Caches, claim: &Cached) -> bool {
     })
 }
 
-fn of_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_pod(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if occurrence.after.is_some_and(|pod| may_have_claims(pod)) {
         itself(occurrence, wake);
     }
@@ -116,30 +116,24 @@ fn of_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     let uid = &before.object.header().uid;
     if occurrence.after.is_none_or(|after| is_done(after) || after.object.header().uid != *uid) {
         let owned = occurrence.caches.of(&RESOURCE_CLAIMS).owned_by(uid);
-        for claim in occurrence.caches.resource_claims_reserved_for(uid).iter().chain(&owned) {
-            wake(Item::new(RESOURCE_CLAIMS, Key::of(&claim.object)));
-        }
+        wake.all(RESOURCE_CLAIMS, occurrence.caches.resource_claims_reserved_for(uid).iter().chain(&owned));
     }
 }
 
 /// The pods that share a claim are not woken for each other's reservations.
-fn of_claim(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_claim(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     itself(occurrence, wake);
     let [before, after] = [occurrence.before, occurrence.after].map(|entry| {
         let claim: ResourceClaim = decode(&RESOURCE_CLAIMS, entry?)?;
         Some((is_allocated(&claim), claim.metadata.uid))
     });
     if before != after {
-        for pod in occurrence.caches.pods_naming_resource_claim(occurrence.key) {
-            wake(Item::new(PODS, Key::of(&pod.object)));
-        }
+        wake.all(PODS, occurrence.caches.pods_naming_resource_claim(occurrence.key));
     }
 }
 
-fn of_template(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
-    for pod in occurrence.caches.pods_naming_claim_template(occurrence.key) {
-        wake(Item::new(PODS, Key::of(&pod.object)));
-    }
+fn of_template(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
+    wake.all(PODS, occurrence.caches.pods_naming_claim_template(occurrence.key));
 }
 
 #[cfg(test)]

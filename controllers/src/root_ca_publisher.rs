@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::framework::caches::resources::{CONFIG_MAPS, NAMESPACES};
 use crate::framework::plan::merge_diff::json as to_json;
 use crate::framework::plan::{Action, Plan};
-use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
+use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
 use crate::namespace::is_active;
 
 const NAME: &str = "kube-root-ca.crt";
@@ -80,9 +80,9 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     Some(reconcile(&View { namespace: &namespace, present: present.as_ref(), root_ca_pem }))
 }
 
-fn of_config_map(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_config_map(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if &*occurrence.key.name == NAME {
-        wake(Item::new(NAMESPACES, Key::new("", occurrence.key.namespace.clone())));
+        wake.named(NAMESPACES, occurrence.key.namespace.clone());
     }
 }
 

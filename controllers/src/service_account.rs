@@ -7,7 +7,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use crate::framework::caches::resources::{NAMESPACES, SERVICE_ACCOUNTS};
 use crate::framework::plan::merge_diff::json as to_json;
 use crate::framework::plan::{Action, Plan};
-use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
+use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
 use crate::namespace::is_active;
 
 const NAME: &str = "default";
@@ -54,9 +54,9 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     Some(reconcile(&View { namespace: &namespace, present }))
 }
 
-fn of_deleted(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_deleted(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if occurrence.after.is_none() && &*occurrence.key.name == NAME {
-        wake(Item::new(NAMESPACES, Key::new("", occurrence.key.namespace.clone())));
+        wake.named(NAMESPACES, occurrence.key.namespace.clone());
     }
 }
 

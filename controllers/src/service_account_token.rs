@@ -14,7 +14,7 @@ use serde_json::json;
 use crate::framework::caches::resources::{SECRETS, SERVICE_ACCOUNTS};
 use crate::framework::caches::{Cached, decode};
 use crate::framework::plan::{Action, Concurrency, Deletion, Plan, PlannedRequest, Precondition};
-use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
+use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
 use crate::meta::at_revision;
 
 const TYPE: &str = "kubernetes.io/service-account-token";
@@ -130,21 +130,21 @@ fn is_for_token(secret: &Cached) -> bool {
     serde_json::from_slice(secret.object.json()).is_ok_and(|secret: Typed| secret.kind.as_deref() == Some(TYPE))
 }
 
-fn of_secret(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_secret(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if occurrence.both().any(is_for_token) {
         itself(occurrence, wake);
     }
 }
 
 /// An account that goes, or makes room for another of its name, takes its secrets with it.
-fn of_account(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_account(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     let uid = |account: &Cached| account.object.header().uid.clone();
     if occurrence.before.is_none() || occurrence.before.map(uid) == occurrence.after.map(uid) {
         return;
     }
     for secret in occurrence.caches.of(&SECRETS).in_namespace(&occurrence.key.namespace) {
         if is_for_token(&secret) {
-            wake(Item::new(SECRETS, Key::of(&secret.object)));
+            wake.key(SECRETS, Key::of(&secret.object));
         }
     }
 }

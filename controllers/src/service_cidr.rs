@@ -6,7 +6,6 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use apimachinery::cidr::Cidr;
-use client::Key;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::ServiceCIDR;
@@ -14,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::framework::caches::resources::{SERVICE_CIDRS, SERVICES};
 use crate::framework::plan::{Action, Plan};
-use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
+use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
 use crate::meta::at_revision;
 use crate::shared::wall_clock;
 
@@ -35,10 +34,11 @@ pub static CONTROLLER: Controller = Controller {
     reconcile: |context, item| reconcile(context, item).unwrap_or_default(),
 };
 
-fn terminating(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
-    for entry in occurrence.caches.of(&SERVICE_CIDRS).list().iter().filter(|entry| entry.object.header().deleting) {
-        wake(Item::new(SERVICE_CIDRS, Key::of(&entry.object)));
-    }
+fn terminating(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
+    wake.all(
+        SERVICE_CIDRS,
+        occurrence.caches.of(&SERVICE_CIDRS).list().iter().filter(|entry| entry.object.header().deleting),
+    );
 }
 
 fn reconcile(context: &Context<'_>, item: &Item) -> Option<Plan> {

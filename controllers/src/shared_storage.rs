@@ -24,7 +24,7 @@ use crate::framework::caches::resources::{
 use crate::framework::caches::storage_tasks::{owners, shared_handle};
 use crate::framework::caches::{Cached, mentions};
 use crate::framework::plan::{Plan, normal, warning};
-use crate::framework::{Context, Controller, Item, Occurrence, Watch};
+use crate::framework::{Context, Controller, Occurrence, Waker, Watch};
 use crate::meta::fnv1a;
 use crate::shared::storage_objects::{
     PROVISIONING_FAILED, about, bytes, capacity, claim_of, class_of_pending, create_volume, delete, get, handle,
@@ -273,34 +273,36 @@ fn node_selector_term(topology: TopologySelectorTerm<'_>) -> Option<NodeSelector
     serde_json::from_value(json!({"matchExpressions": Vec::from_iter(expressions)})).ok()
 }
 
-fn item(handle: &str) -> Item {
-    Item::new(PERSISTENT_VOLUMES, Key::new("", handle))
-}
-
-fn wake_volume(volume: &Cached, wake: &mut dyn FnMut(Item)) {
+fn wake_volume(volume: &Cached, wake: &mut Waker<'_>) {
     if mentions(volume, DRIVER) {
-        wake(item(handle(&json_of(volume))));
+        wake.named(PERSISTENT_VOLUMES, handle(&json_of(volume)));
     }
 }
 
-fn of_claim(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
-    occurrence.both().filter_map(|claim| shared_handle(claim)).for_each(|handle| wake(item(&handle)));
+fn of_claim(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
+    occurrence
+        .both()
+        .filter_map(|claim| shared_handle(claim))
+        .for_each(|handle| wake.named(PERSISTENT_VOLUMES, handle));
     occurrence.caches.volumes_claimed_by(occurrence.key).iter().for_each(|volume| wake_volume(volume, wake));
 }
 
-fn of_volume(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_volume(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     occurrence.both().for_each(|volume| wake_volume(volume, wake));
 }
 
-fn wake_owners(owners: &[String], wake: &mut dyn FnMut(Item)) {
-    owners.iter().filter(|owner| *owner != storage_tasks::LOCAL_OWNER).for_each(|owner| wake(item(owner)));
+fn wake_owners(owners: &[String], wake: &mut Waker<'_>) {
+    owners
+        .iter()
+        .filter(|owner| *owner != storage_tasks::LOCAL_OWNER)
+        .for_each(|owner| wake.named(PERSISTENT_VOLUMES, owner.as_str()));
 }
 
-fn of_tasks(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_tasks(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     occurrence.both().for_each(|entry| wake_owners(&owners(entry), wake));
 }
 
-fn of_node(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_node(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     wake_owners(&occurrence.caches.owners_of_tasks(&occurrence.key.name), wake);
 }
 

@@ -23,7 +23,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use crate::framework::caches::decode;
 use crate::framework::caches::resources::{CONTROLLER_REVISIONS, PERSISTENT_VOLUME_CLAIMS, PODS, STATEFUL_SETS};
 use crate::framework::plan::Plan;
-use crate::framework::{Context, Controller, Item, Occurrence, Watch, controller_of, itself};
+use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, controller_of, itself};
 use crate::meta::{self, key};
 use crate::pod_digest::Phase;
 use crate::replica_set::available_in;
@@ -216,7 +216,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
 }
 
 /// A pod wakes its set; one that is gone, or nobody's, the set that would give its name, too.
-fn of_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_pod(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     controller_of(occurrence, "StatefulSet", &STATEFUL_SETS, wake);
     if occurrence.after.is_some_and(|pod| meta::controller_uid(&pod.object).is_some()) {
         return;
@@ -225,22 +225,22 @@ fn of_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     let key = Key::new(occurrence.key.namespace.clone(), name);
     if identity::ordinal(name, &occurrence.key.name).is_some() && occurrence.caches.get(&STATEFUL_SETS, &key).is_some()
     {
-        wake(Item::new(STATEFUL_SETS, key));
+        wake.key(STATEFUL_SETS, key);
     }
 }
 
-fn of_revision(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_revision(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     controller_of(occurrence, "StatefulSet", &STATEFUL_SETS, wake);
 }
 
 /// A claim on its way out, or of an earlier pod, is waited for.
-fn of_gone_claim(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_gone_claim(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if occurrence.after.is_some() {
         return;
     }
     for entry in occurrence.caches.of(&STATEFUL_SETS).in_namespace(&occurrence.key.namespace) {
         if claims::may_belong(&occurrence.key.name, &entry.object.header().name) {
-            wake(Item::new(STATEFUL_SETS, Key::of(&entry.object)));
+            wake.key(STATEFUL_SETS, Key::of(&entry.object));
         }
     }
 }

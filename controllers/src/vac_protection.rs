@@ -6,7 +6,7 @@ use client::Key;
 use serde_json::Value;
 
 use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, VOLUME_ATTRIBUTES_CLASSES};
-use crate::framework::{Controller, Item, Occurrence, Watch, itself};
+use crate::framework::{Controller, Occurrence, Waker, Watch, itself};
 use crate::shared::protection::{Protection, User, protect, used_names, wake_waiting};
 
 /// See the module's documentation.
@@ -43,7 +43,7 @@ fn names(user: &Value) -> Vec<String> {
     named.into_iter().flatten().map(str::to_owned).collect()
 }
 
-fn of_user(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_user(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     for name in used_names(occurrence, names) {
         wake_waiting(occurrence.caches, VOLUME_ATTRIBUTES_CLASSES, Key::new("", name), wake);
     }

@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::framework::caches::resources::{DEPLOYMENTS, PODS, REPLICA_SETS};
 use crate::framework::caches::{Cached, Caches, Digest, decode, mentions};
 use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest};
-use crate::framework::{Context, Controller, Item, Occurrence, Watch};
+use crate::framework::{Context, Controller, Occurrence, Waker, Watch};
 use crate::pod_digest::annotations;
 
 const ANNOTATION: &str = "kontiki.io/start-without-masters";
@@ -63,23 +63,23 @@ fn controller_of(entry: &Cached, kind: &str) -> Option<Key> {
 }
 
 /// Wakes the Deployment, unless it certainly has another strategy.
-fn wake_deployment(caches: &Caches, key: Key, wake: &mut dyn FnMut(Item)) {
+fn wake_deployment(caches: &Caches, key: Key, wake: &mut Waker<'_>) {
     if caches.get(&DEPLOYMENTS, &key).is_some_and(|deployment| mentions(&deployment, RECREATE)) {
-        wake(Item::new(DEPLOYMENTS, key));
+        wake.key(DEPLOYMENTS, key);
     }
 }
 
-fn of_deployment(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_deployment(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     wake_deployment(occurrence.caches, occurrence.key.clone(), wake);
 }
 
-fn of_replica_set(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_replica_set(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if let Some(key) = occurrence.after.and_then(|set| controller_of(set, "Deployment")) {
         wake_deployment(occurrence.caches, key, wake);
     }
 }
 
-fn of_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_pod(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     let pod = occurrence.after.filter(|pod| is_placed(pod));
     let set = pod.and_then(|pod| occurrence.caches.get(&REPLICA_SETS, &controller_of(pod, "ReplicaSet")?));
     if let Some(key) = set.and_then(|set| controller_of(&set, "Deployment")) {

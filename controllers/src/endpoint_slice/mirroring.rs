@@ -15,7 +15,7 @@ use super::{ENDPOINTS_MANAGED_BY, MANAGED_BY, SERVICE_NAME, delete, write};
 use crate::framework::caches::resources::{ENDPOINT_SLICES, ENDPOINTS, SERVICES};
 use crate::framework::caches::{Cached, decode};
 use crate::framework::plan::{Burst, Concurrency, Plan, warning};
-use crate::framework::{Context, Controller, Item, Occurrence, Watch};
+use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch};
 use crate::meta::{self, Names};
 
 const MANAGER: &str = "endpointslicemirroring-controller.k8s.io";
@@ -164,18 +164,18 @@ fn service_of(slice: &Cached) -> Option<&str> {
 }
 
 /// Endpoints that follow a selector change with every pod, and are never mirrored.
-fn same_name(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn same_name(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     let is_generated = |entry: &Cached| entry.object.header().label(ENDPOINTS_MANAGED_BY).is_some();
     let has_selector =
         || occurrence.caches.get(&SERVICES, occurrence.key).is_some_and(|it| super::pods::selects_pods(&it));
     if !(occurrence.both().all(is_generated) && *occurrence.resource == ENDPOINTS && has_selector()) {
-        wake(Item::new(ENDPOINTS, occurrence.key.clone()));
+        wake.key(ENDPOINTS, occurrence.key.clone());
     }
 }
 
-fn of_slice(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn of_slice(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     for name in occurrence.both().filter_map(service_of) {
-        wake(Item::new(ENDPOINTS, Key::new(occurrence.key.namespace.clone(), name)));
+        wake.key(ENDPOINTS, Key::new(occurrence.key.namespace.clone(), name));
     }
 }
 

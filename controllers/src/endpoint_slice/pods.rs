@@ -13,7 +13,7 @@ use super::packing::{ENDPOINTS_MAX, Group};
 use super::ports::Ports;
 use crate::framework::caches::resources::SERVICES;
 use crate::framework::caches::{Cached, Caches, Digest};
-use crate::framework::{Item, Occurrence};
+use crate::framework::{Occurrence, Waker};
 use crate::meta::Strings;
 use crate::pod_digest::backend::Backend;
 use crate::shared::pod_control::{PodView, views};
@@ -81,14 +81,14 @@ fn selects(selector: &Strings, pod: &Cached) -> bool {
 }
 
 /// A pod wakes the Services that select it, and those that did. Without an address it is no endpoint.
-pub(crate) fn services_of(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+pub(crate) fn services_of(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if !occurrence.both().any(has_address) {
         return;
     }
     for service in occurrence.caches.of(&SERVICES).in_namespace(&occurrence.key.namespace) {
         let Digest::Selector(selector) = &service.projection else { continue };
         if !selector.is_empty() && occurrence.both().any(|pod| selects(selector, pod)) {
-            wake(Item::new(SERVICES, Key::of(&service.object)));
+            wake.key(SERVICES, Key::of(&service.object));
         }
     }
 }

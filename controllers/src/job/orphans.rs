@@ -8,7 +8,7 @@ use super::{KIND, labels, pods, untrack};
 use crate::framework::caches::Cached;
 use crate::framework::caches::resources::{JOBS, PODS};
 use crate::framework::plan::{Action, Plan, Precondition};
-use crate::framework::{Context, Item, Occurrence};
+use crate::framework::{Context, Item, Occurrence, Waker};
 use crate::meta;
 
 /// The Job that a pod belongs to; `None` for pods of others.
@@ -66,7 +66,7 @@ fn exists(job: &Option<Cached>, uid: &str) -> bool {
 }
 
 /// A pod without its Job wakes itself.
-pub(super) fn of_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+pub(super) fn of_pod(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     let Some(after) = occurrence.after else { return };
     let orphan = match belongs(after) {
         None => false,
@@ -74,18 +74,16 @@ pub(super) fn of_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
         Some(Belongs::To(key, uid)) => !exists(&occurrence.caches.get(&JOBS, &key), &uid),
     };
     if orphan {
-        wake(Item::new(PODS, occurrence.key.clone()));
+        wake.key(PODS, occurrence.key.clone());
     }
 }
 
 /// A Job that goes wakes the pods that it leaves.
-pub(super) fn of_gone_job(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+pub(super) fn of_gone_job(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     let Some(before) = occurrence.before else { return };
     let uid = &before.object.header().uid;
     if occurrence.after.is_some_and(|after| after.object.header().uid == *uid) {
         return;
     }
-    for pod in occurrence.caches.of(&PODS).owned_by(uid) {
-        wake(Item::new(PODS, Key::of(&pod.object)));
-    }
+    wake.all(PODS, occurrence.caches.of(&PODS).owned_by(uid));
 }

@@ -34,7 +34,7 @@ use crate::framework::caches::resources::{
 };
 use crate::framework::caches::{Caches, decode, mentions};
 use crate::framework::plan::{Concurrency, Plan, PlannedRequest, merge_diff};
-use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
+use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
 use crate::shared::storage_objects::{delete, get, is_deleting, patch};
 
 /// See the module's documentation.
@@ -68,10 +68,10 @@ const REPORT_PERIOD: Duration = Duration::from_secs(10);
 /// An object is deleted this long after it has ended.
 const KEPT: Duration = Duration::from_secs(24 * 3600);
 
-fn unfinished(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn unfinished(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     for entry in occurrence.caches.of(&VOLUME_RESTORES).list() {
         if mentions(&entry, FINALIZER) && mentions(&entry, &occurrence.key.namespace) {
-            wake(Item::new(VOLUME_RESTORES, Key::of(&entry.object)));
+            wake.key(VOLUME_RESTORES, Key::of(&entry.object));
         }
     }
 }

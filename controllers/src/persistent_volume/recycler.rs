@@ -12,7 +12,7 @@ use super::volume::{fail, policy, unbind};
 use crate::framework::caches::resources::{PERSISTENT_VOLUMES, PODS};
 use crate::framework::caches::{Cached, Digest, decode};
 use crate::framework::plan::{Action, Deletion, Plan, PlannedRequest, Precondition, normal, warning};
-use crate::framework::{Context, Item, Occurrence};
+use crate::framework::{Context, Occurrence, Waker};
 use crate::meta::controller_reference;
 use crate::pod_digest::Phase;
 
@@ -105,9 +105,9 @@ fn pod_for(volume: &VolumeView) -> Option<Value> {
     }))
 }
 
-pub(super) fn of_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+pub(super) fn of_pod(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     let owners = occurrence.both().flat_map(|entry| entry.object.header().owner_references.iter());
     for owner in owners.filter(|owner| owner.controller && &*owner.kind == "PersistentVolume") {
-        wake(Item::new(PERSISTENT_VOLUMES, Key::new("", &*owner.name)));
+        wake.named(PERSISTENT_VOLUMES, &*owner.name);
     }
 }

@@ -12,7 +12,7 @@ use client::Key;
 
 use crate::framework::caches::resources::{NAMESPACES, PODS};
 use crate::framework::plan::{Concurrency, Deletion, Plan, PlannedRequest};
-use crate::framework::{Context, Controller, Item, Occurrence, Watch};
+use crate::framework::{Context, Controller, Occurrence, Waker, Watch};
 use crate::pod_digest::Phase;
 use crate::shared::pod_control::{PodView, views};
 
@@ -36,9 +36,9 @@ pub static CONTROLLER: Controller = Controller {
 };
 
 /// Every new leader is told of this namespace, which starts the timer.
-fn start(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+fn start(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if &*occurrence.key.name == "kube-system" {
-        wake(Item::new(PODS, Key::new("", "terminated")));
+        wake.named(PODS, "terminated");
     }
 }
 

@@ -12,7 +12,7 @@ use crate::framework::caches::resources::PERSISTENT_VOLUME_CLAIMS;
 use crate::framework::caches::storage::{claims_of, pod_with_storage};
 use crate::framework::caches::{Cached, Digest};
 use crate::framework::plan::PlannedRequest;
-use crate::framework::{Context, Item, Occurrence};
+use crate::framework::{Context, Occurrence, Waker};
 use crate::shared::storage_objects::{is_deleting, json_of, patch};
 
 const UNUSED: &str = "Unused";
@@ -48,14 +48,14 @@ fn is_unfinished(pod: &Cached) -> bool {
 }
 
 /// Wakes a pod's claims when it appears, finishes or goes. Its other updates are not decoded.
-pub(super) fn of_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+pub(super) fn of_pod(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     let [before, after] = [occurrence.before, occurrence.after]
         .map(|pod| pod.filter(|pod| is_unfinished(pod)).map(|pod| &pod.object.header().uid));
     if before == after {
         return;
     }
     for pod in occurrence.both().filter_map(|pod| pod_with_storage(pod)) {
-        claims_of(&pod).for_each(|claim| wake(Item::new(PERSISTENT_VOLUME_CLAIMS, claim)));
+        claims_of(&pod).for_each(|claim| wake.key(PERSISTENT_VOLUME_CLAIMS, claim));
     }
 }
 
@@ -103,7 +103,7 @@ mod tests {
             let occurrence =
                 Occurrence { caches, resource: &PODS, key: &key, before: before.as_ref(), after: after.as_ref() };
             let mut is_woken = false;
-            of_pod(&occurrence, &mut |item| is_woken = item.key == Key::new("a", "data"));
+            of_pod(&occurrence, &mut Waker(&mut |item| is_woken = item.key == Key::new("a", "data")));
             is_woken
         };
         let running = pod("u2", "Running");

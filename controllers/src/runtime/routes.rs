@@ -8,7 +8,7 @@ use client::{Cache, Key, Resource, WorkQueue, panics};
 use tokio::time::{Instant, sleep};
 
 use crate::framework::caches::{Cached, Caches, Digest};
-use crate::framework::{Controller, Item, Occurrence, Touched, Watch};
+use crate::framework::{Controller, Item, Occurrence, Touched, Waker, Watch};
 
 /// The last leader may not have got to a change that is younger than this.
 const RECENT: Duration = Duration::from_secs(5);
@@ -85,7 +85,7 @@ impl Routes {
         let occurrence = Occurrence { caches: &self.caches, resource: &self.resource, key, before, after };
         let Some(entry) = after.or(before) else { return };
         for (component, keys, queue) in &self.watches {
-            panics::guard(component, &entry.object, || keys(&occurrence, &mut |item| add(queue, item)));
+            panics::guard(component, &entry.object, || keys(&occurrence, &mut Waker(&mut |item| add(queue, item))));
         }
     }
 }
@@ -105,7 +105,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_new_leader_begins_with_recent_changes_and_then_with_the_smallest_cache() {
         static ROUTED: Mutex<Vec<String>> = Mutex::new(Vec::new());
-        fn note(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+        fn note(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
             ROUTED.lock().push(occurrence.key.name.to_string());
             itself(occurrence, wake);
         }

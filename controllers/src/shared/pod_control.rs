@@ -14,7 +14,7 @@ use crate::framework::caches::resources::PODS;
 use crate::framework::caches::{Cached, Digest};
 use crate::framework::plan::merge_diff::json as to_json;
 use crate::framework::plan::{Action, Concurrency, Deletion, Plan, PlannedRequest, Precondition, normal, warning};
-use crate::framework::{Item, Occurrence};
+use crate::framework::{Occurrence, Waker};
 use crate::meta;
 use crate::pod_digest::{PodDigest, condition};
 use crate::shared::wall_clock;
@@ -56,7 +56,7 @@ pub(crate) fn wake_adopters(
     occurrence: &Occurrence<'_>,
     resource: &Resource,
     selector: &dyn Fn(&Cached) -> Option<LabelSelector>,
-    wake: &mut dyn FnMut(Item),
+    wake: &mut Waker<'_>,
 ) {
     let is_orphan = |pod: &&Cached| meta::controller_uid(&pod.object).is_none();
     let Some(pod) = occurrence.after.filter(is_orphan).map(|pod| pod.object.header()) else { return };
@@ -67,7 +67,7 @@ pub(crate) fn wake_adopters(
     for entry in occurrence.caches.of(resource).in_namespace(&occurrence.key.namespace) {
         bytes += entry.object.json().len();
         if bytes > ADOPTERS_BYTES_MAX || selector(&entry).is_some_and(|selector| meta::selects(&selector, pod)) {
-            wake(Item::new(resource.clone(), Key::of(&entry.object)));
+            wake.key(resource.clone(), Key::of(&entry.object));
         }
     }
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::framework::caches::finalizers;
 use crate::framework::caches::{Cached, Caches};
 use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest, Precondition};
-use crate::framework::{Context, Item, Occurrence};
+use crate::framework::{Context, Item, Occurrence, Waker};
 use crate::meta::at_revision;
 use crate::shared::storage_objects::json_of;
 
@@ -80,9 +80,9 @@ pub(crate) fn protect(protection: &Protection, context: &Context<'_>, item: &Ite
 }
 
 /// Wakes one object if it waits to go.
-pub(crate) fn wake_waiting(caches: &Caches, resource: Resource, key: Key, wake: &mut dyn FnMut(Item)) {
+pub(crate) fn wake_waiting(caches: &Caches, resource: Resource, key: Key, wake: &mut Waker<'_>) {
     if caches.get(&resource, &key).is_some_and(|entry| entry.object.header().deleting) {
-        wake(Item::new(resource, key));
+        wake.key(resource, key);
     }
 }
 
