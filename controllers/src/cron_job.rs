@@ -16,7 +16,7 @@ use serde_json::json;
 use crate::framework::caches::decode;
 use crate::framework::caches::resources::{CRON_JOBS, JOBS};
 use crate::framework::plan::merge_diff::json as to_json;
-use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest, normal, warning};
+use crate::framework::plan::{Action, Plan, PlannedRequest, normal, warning};
 use crate::framework::{Context, Controller, Item, Watch, controller_of, itself};
 use crate::meta;
 use crate::shared::pod_control::Owner;
@@ -76,7 +76,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
     let about = owner(view.cron_job).about();
     match Timetable::new(&spec.schedule, spec.time_zone.as_deref()) {
         Ok(timetable) => begin(&mut plan, view, &children, &timetable),
-        Err(problem) => plan.events.push(warning(&about, problem.reason, problem.message)),
+        Err(problem) => plan.warn(&about, problem.reason, problem.message),
     }
     plan
 }
@@ -97,7 +97,7 @@ fn begin(plan: &mut Plan, view: &View<'_>, children: &Children<'_>, timetable: &
     }
     if runs::has_run(view.cron_job, time) {
         let message = format!("Not starting job because {} has run already: a clock was set back", seconds(time));
-        return plan.events.push(warning(&about, "AlreadyRan", message));
+        return plan.warn(&about, "AlreadyRan", message);
     }
     match spec.concurrency_policy.as_deref() {
         Some("Forbid") if !children.active.is_empty() => {
@@ -106,10 +106,7 @@ fn begin(plan: &mut Plan, view: &View<'_>, children: &Children<'_>, timetable: &
         }
         Some("Replace") => {
             let reason = "its CronJob replaces it with the next run";
-            plan.step(
-                Concurrency::Together,
-                children.active.iter().map(|job| history::delete(view, job, reason)).collect(),
-            );
+            plan.together(children.active.iter().map(|job| history::delete(view, job, reason)));
         }
         _ => {}
     }

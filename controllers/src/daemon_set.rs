@@ -12,7 +12,7 @@ use serde_json::json;
 
 use crate::framework::caches::resources::{CONTROLLER_REVISIONS, DAEMON_SETS, NODES, PODS};
 use crate::framework::caches::{Cached, decode};
-use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest, warning};
+use crate::framework::plan::{Action, Plan, PlannedRequest};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, controller_of, itself};
 use crate::meta;
 use crate::shared::pod_control::{Claim, Owner, patch_metadata, patch_metadata_of, reassign, wake_adopters};
@@ -88,7 +88,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
     let Some(selector) = label_selector(&daemon_set.spec.selector) else { return plan };
     if selector.is_everything() {
         let message = "This daemon set is selecting all pods. A non-empty selector is required.";
-        plan.events.push(warning(&owner.about(), "SelectingAll", message));
+        plan.warn(&owner.about(), "SelectingAll", message);
         return plan;
     }
     let (pods, revisions, claims) = claim(view, &selector);
@@ -102,10 +102,10 @@ pub fn reconcile(view: &View<'_>) -> Plan {
     if moves.delete.is_empty() && moves.create.is_empty() {
         moves = rolling::moves(&facts);
     }
-    let deletions = moves.delete.iter().take(BURST).map(|pod| owner.delete(&pod.view)).collect();
-    plan.step(Concurrency::Together, deletions);
+    let deletions = moves.delete.iter().take(BURST).map(|pod| owner.delete(&pod.view));
+    plan.together(deletions);
     moves.create.truncate(BURST);
-    plan.step(Concurrency::SlowStart, template::creations(&facts, &moves.create));
+    plan.slow_start(template::creations(&facts, &moves.create));
     history.clean_up(&mut plan, &facts);
     status::report(&mut plan, &facts);
     plan

@@ -17,7 +17,7 @@ use serde_json::json;
 use crate::framework::caches::devices::{consumers, results};
 use crate::framework::caches::resources::PODS;
 use crate::framework::caches::{Cached, Caches, Digest, decode, mentions};
-use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest, normal};
+use crate::framework::plan::{Action, Plan, PlannedRequest, normal};
 use crate::framework::{Context, Controller, Occurrence, Waker, Watch, itself};
 use crate::meta::{self, at_revision, reference};
 use crate::shared::forced_deletion::{delete_gracefully, disrupted, patch_status};
@@ -154,8 +154,8 @@ fn evict(context: &Context<'_>, claim: &Key) -> Option<Plan> {
             second.push(deletion);
         }
     }
-    plan.step(Concurrency::Together, first);
-    plan.step(Concurrency::Together, second);
+    plan.together(first);
+    plan.together(second);
     Some(plan)
 }
 

@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 use crate::framework::caches::resources::{ENDPOINT_SLICES, NODES, PODS, SERVICES};
 use crate::framework::caches::{Cached, Caches, decode};
 use crate::framework::plan::merge_diff::{json as to_json, merge_diff, with_list};
-use crate::framework::plan::{Action, Burst, Concurrency, Deletion, Plan, PlannedRequest, warning};
+use crate::framework::plan::{Action, Burst, Deletion, Plan, PlannedRequest};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
 use crate::meta::{self, Names, Strings};
 use crate::pod_digest::backend::Backend;
@@ -96,11 +96,7 @@ fn reconcile(view: &Facts<'_>, capacity: &hints::Capacity) -> Plan {
             let most = pods::PORTS_MAX;
             let message =
                 format!("{left_out} pods get no traffic, since the slices would list over {most} ports: remove ports");
-            plan.events.push(warning(
-                &meta::reference("v1", "Service", &service.metadata),
-                "TooManyEndpoints",
-                message,
-            ));
+            plan.warn(&meta::reference("v1", "Service", &service.metadata), "TooManyEndpoints", message);
         }
         hints::add(service, capacity, &mut groups);
         let packed = pack(&existing, groups);
@@ -110,10 +106,10 @@ fn reconcile(view: &Facts<'_>, capacity: &hints::Capacity) -> Plan {
     }
     let others = view.slices.iter().filter(|slice| !families.contains(&&*slice.address_type));
     deletions.extend(others.map(delete));
-    plan.step(Concurrency::Together, writes);
+    plan.together(writes);
     // What a slice says elsewhere now is there before the slice goes.
     if !burst.is_full() {
-        plan.step(Concurrency::Together, deletions);
+        plan.together(deletions);
     }
     plan
 }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PODS};
 use crate::framework::caches::storage::{pod_with_storage, volumes_of};
-use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest, warning};
+use crate::framework::plan::{Action, Plan, PlannedRequest, warning};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
 use crate::meta::{controller_reference, controller_uid, reference};
 
@@ -45,7 +45,7 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Option<Plan> {
             ))),
         }
     }
-    plan.step(Concurrency::Together, requests);
+    plan.together(requests);
     Some(plan)
 }
 

@@ -17,9 +17,7 @@ use serde_json::{Value, json};
 
 use crate::framework::caches::resources::{CONTROLLER_REVISIONS, ENDPOINT_SLICES, JOBS, LEASES, PODS, REPLICA_SETS};
 use crate::framework::caches::{Cached, Caches, Lookup, finalizers};
-use crate::framework::plan::{
-    Action, Concurrency, Deletion, Plan, PlannedRequest, Precondition, Propagation, normal, warning,
-};
+use crate::framework::plan::{Action, Deletion, Plan, PlannedRequest, Precondition, Propagation, normal};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
 use crate::meta;
 
@@ -106,7 +104,7 @@ fn collect(view: &View<'_>) -> Plan {
                     "The namespaced {kind} {name} cannot own a cluster-scoped object, so this one is never collected: remove \
                      the owner reference"
                 );
-                plan.events.push(warning(&view.about(), "OwnerRefInvalidNamespace", message));
+                plan.warn(&view.about(), "OwnerRefInvalidNamespace", message);
             }
             Owner::Unknown => plan.wake(LOOK_AGAIN),
             Owner::Solid | Owner::Waiting | Owner::Deleted => {}
@@ -117,7 +115,7 @@ fn collect(view: &View<'_>) -> Plan {
     if kept.len() == view.owners.len() {
         return plan;
     }
-    plan.step(Concurrency::Together, confirmations);
+    plan.together(confirmations);
     if kept.is_empty() {
         plan.request(delete(view));
     } else {
@@ -183,7 +181,7 @@ fn orphan(plan: &mut Plan, view: &View<'_>) {
         let rest = owners.filter(|reference| reference.uid != *uid);
         PlannedRequest::from(owners_patch(resource, dependent, rest))
     };
-    plan.step(Concurrency::Together, view.context.caches.dependents(uid).iter().map(forget).collect());
+    plan.together(view.context.caches.dependents(uid).iter().map(forget));
 
     // A dependent that the caches do not show yet would be collected once the owner is gone.
     if !view.context.env.has(InjectedBug::OrphanByOldCaches) {

@@ -422,7 +422,7 @@ fn reconcile_listener_set(caches: &Caches, key: &Key, now: &str) -> Option<Plan>
     let mut requests = routes.statuses(routes.objects.iter().map(|route| api::detached_from(route, own.clone())));
     requests.extend(sets.patches(|set| &set.metadata, sets.objects.iter().map(|set| set.detached(now))));
     let mut plan = Plan::default();
-    plan.step(Concurrency::Together, requests);
+    plan.together(requests);
     Some(plan)
 }
 
@@ -436,7 +436,7 @@ fn reconcile_gateway(context: &Context<'_>, key: &Key, now: &str) -> Option<Plan
     };
     let mut plan = Plan::default();
     if entry.object.header().deleting {
-        plan.step(Concurrency::Together, proxy.removal());
+        plan.together(proxy.removal());
         return Some(detach(plan, key, &attached));
     }
 
@@ -450,16 +450,16 @@ fn reconcile_gateway(context: &Context<'_>, key: &Key, now: &str) -> Option<Plan
     let disabled = caches.is_disabled(Component::Gateway);
     let report = |why: &str| Vec::from_iter(unserved_status(&resource, &gateway, now, why).filter(|_| proxy.exists()));
     match &class {
-        Some(class) if !class.is_built_in() => plan.step(Concurrency::Together, proxy.removal()),
+        Some(class) if !class.is_built_in() => plan.together(proxy.removal()),
         _ if disabled => {
-            plan.step(Concurrency::Together, report(DISABLED));
-            plan.step(Concurrency::Together, proxy.removal());
+            plan.together(report(DISABLED));
+            plan.together(proxy.removal());
         }
         Some(class) => return Some(serve(context, &proxy, (&resource, &gateway, class), &attached, now)),
         // The class is about to be created again, and the Gateway must not lose its address meanwhile.
         None if gateway.class() == CLASS => return None,
         None => {
-            plan.step(Concurrency::Together, report("the GatewayClass does not exist"));
+            plan.together(report("the GatewayClass does not exist"));
             proxy.retire(&mut plan);
         }
     }
@@ -482,10 +482,7 @@ fn detach(mut plan: Plan, gateway: &Key, attached: &Attached) -> Plan {
     let Attached { routes, policies, .. } = attached;
     let parents = routes.objects.iter().map(|route| api::detached(route, &gateway.namespace, &gateway.name));
     let ancestors = policies.objects.iter().map(|policy| policy.detached(&gateway.namespace, &gateway.name));
-    plan.step(
-        Concurrency::Together,
-        routes.statuses(parents).into_iter().chain(policies.statuses(ancestors)).collect(),
-    );
+    plan.together(routes.statuses(parents).into_iter().chain(policies.statuses(ancestors)));
     plan
 }
 

@@ -27,7 +27,7 @@ use crate::framework::caches::resources::{
     ROLE_BINDINGS, ROLES, SECRETS, SERVICE_ACCOUNTS, SERVICES,
 };
 use crate::framework::caches::{Cached, Caches};
-use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest, warning};
+use crate::framework::plan::{Action, Plan, PlannedRequest, warning};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch};
 use crate::meta::{Strings, at_revision, fnv1a};
 
@@ -164,8 +164,8 @@ fn reconcile_proxies(context: &Context<'_>, classes: &Classes) -> Plan {
     let is_idle = ingresses.is_empty() && table.is_none() && !is_edited && classes.separate().next().is_none();
     if is_idle || caches.is_disabled(Component::Ingress) {
         let separate = classes.separate().flat_map(|class| Proxy { caches, key: class.proxy() }.removal());
-        plan.step(Concurrency::Together, shared.removal().into_iter().chain(separate).collect());
-        plan.step(Concurrency::Together, record.update(&Claims::default()));
+        plan.together(shared.removal().into_iter().chain(separate));
+        plan.together(record.update(&Claims::default()));
         return plan;
     }
     let cluster = CachedCluster::new(caches);
@@ -180,7 +180,7 @@ fn reconcile_proxies(context: &Context<'_>, classes: &Classes) -> Plan {
         let may_conflict = matches!(&request.action, Action::Patch { resource, .. } if *resource == HOST_CLAIMS);
         PlannedRequest { on_failure: complaint.clone().filter(|_| !may_conflict), ..request }
     };
-    plan.step(Concurrency::SlowStart, record.update(&translation.claims).into_iter().map(complain).collect());
+    plan.slow_start(record.update(&translation.claims).into_iter().map(complain));
     if translation.claims.has_releases() {
         plan.wake(RELEASE_PERIOD);
     }
@@ -188,14 +188,14 @@ fn reconcile_proxies(context: &Context<'_>, classes: &Classes) -> Plan {
     if user.is_some() || table.is_some() || is_edited {
         serve(&mut plan, context, &spec(classes, None), translation, user.as_ref());
     } else {
-        plan.step(Concurrency::Together, shared.removal());
+        plan.together(shared.removal());
     }
     // Once the table is empty, its age is the time for which the proxy has been unused.
     if let Some(table) = table.filter(|_| user.is_none() && !is_edited && plan.steps.is_empty()) {
         let unused = context.instant.saturating_duration_since(table.received);
         match UNUSED_FOR.checked_sub(unused).filter(|left| !left.is_zero()) {
             Some(left) => plan.wake(left),
-            None => plan.step(Concurrency::Together, shared.removal()),
+            None => plan.together(shared.removal()),
         }
     }
     for class in classes.separate() {
@@ -263,7 +263,7 @@ fn report(plan: &mut Plan, context: &Context<'_>, proxy: &Proxy<'_>, warnings: &
     for (_, Warning { about, reason, message }) in turns.into_iter().take(REPORTED_MAX) {
         let hash = format!("{:08x}", fnv1a(&[period.as_slice(), about.uid.as_bytes(), message.as_bytes()]));
         if !reported.contains(hash.as_str()) {
-            plan.events.push(warning(&subject(about), reason, message.as_str()));
+            plan.warn(&subject(about), reason, message.as_str());
         }
         hashes.push(hash);
     }
@@ -289,7 +289,7 @@ fn reconcile_status(caches: &Caches, classes: &Classes, key: &Key) -> Option<Pla
     let present = whole.status().load_balancer().ingress();
     let has_foreign_address = !wrote_status && !present.is_empty();
     if let Some(why) = classes.why_unserved(&ingress, has_foreign_address) {
-        plan.events.push(warning(&subject(&ingress.metadata), "NotServed", why));
+        plan.warn(&subject(&ingress.metadata), "NotServed", why);
     }
     let addresses = match (classes.proxy_of(&ingress).map(|key| Proxy { caches, key }), wrote_status) {
         // Scripts wait for the address, so it first appears when it serves.

@@ -16,7 +16,7 @@ use serde_json::json;
 
 use crate::framework::caches::resources::{JOBS, PODS};
 use crate::framework::caches::{Cached, decode};
-use crate::framework::plan::{Concurrency, Plan, PlannedRequest};
+use crate::framework::plan::{Plan, PlannedRequest};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, controller_of, itself};
 use crate::shared::pod_control::{Claim, Owner, patch_metadata, reassign, wake_adopters};
 use crate::shared::wall_clock;
@@ -106,12 +106,12 @@ fn advance(plan: &mut Plan, facts: &Facts<'_>) {
     if outcome.is_none() {
         plan.wake_after = moves.wait.into_iter().chain(facts.deadline()).min();
     }
-    let untrack = tracking.removals.iter().chain(&moves.delete).map(|pod| untrack(pod)).collect();
-    plan.step(Concurrency::Together, untrack);
+    let untrack = tracking.removals.iter().chain(&moves.delete).map(|pod| untrack(pod));
+    plan.together(untrack);
     let owner = owner(facts.job);
-    let deletions = moves.abort.iter().chain(&moves.delete).map(|pod| owner.delete(&pod.view)).collect();
-    plan.step(Concurrency::Together, deletions);
-    plan.step(Concurrency::SlowStart, manage::creations(facts, &moves));
+    let deletions = moves.abort.iter().chain(&moves.delete).map(|pod| owner.delete(&pod.view));
+    plan.together(deletions);
+    plan.slow_start(manage::creations(facts, &moves));
 }
 
 fn owner(job: &Job) -> Owner<'_> {

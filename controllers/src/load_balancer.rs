@@ -19,7 +19,7 @@ use crate::endpoint_slice::SERVICE_NAME;
 use crate::framework::caches::load_balancers::{BALANCED, NODE_ADDRESS, node_terms};
 use crate::framework::caches::resources::{ENDPOINT_SLICES, NODES, SERVICES};
 use crate::framework::caches::{Caches, decode, mentions};
-use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest, normal, warning};
+use crate::framework::plan::{Action, Plan, PlannedRequest, normal, warning};
 use crate::framework::{Context, Controller, Occurrence, Waker, Watch};
 use crate::meta;
 
@@ -83,7 +83,7 @@ fn reconcile(context: &Context<'_>) -> Plan {
     let decided = pooled.into_iter().chain(at_nodes).zip(outcomes);
     requests.extend(decided.filter_map(|(service, outcome)| publish(service, outcome, context.now)));
     let mut plan = Plan::default();
-    plan.step(Concurrency::Together, requests);
+    plan.together(requests);
     plan
 }
 

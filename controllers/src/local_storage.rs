@@ -45,7 +45,7 @@ use crate::framework::caches::resources::{
     VOLUME_SNAPSHOT_CONTENTS, VOLUME_SNAPSHOTS,
 };
 use crate::framework::caches::{self, Caches, mentions};
-use crate::framework::plan::{Concurrency, Plan, PlannedRequest, key_of};
+use crate::framework::plan::{Plan, PlannedRequest, key_of};
 use crate::framework::{Context, Controller, Occurrence, Waker, Watch};
 use crate::shared::storage_objects::{about, annotation, bytes, delete, is_block, json_of, patch, size};
 use crate::shared::storage_tasks::{self, Deletions, LOCAL_OWNER, is_reporting, report_of, reporting_nodes};
@@ -171,7 +171,7 @@ fn reconcile_node(context: &Context<'_>, name: &str) -> Plan {
     if !work.node.is_null() {
         work.instruct(deletions);
     }
-    work.plan.step(Concurrency::Together, work.requests);
+    work.plan.together(work.requests);
     work.plan
 }
 

@@ -15,7 +15,7 @@ use serde_json::json;
 use crate::framework::caches::AggregatedApi;
 use crate::framework::caches::resources::{EVENTS, NAMESPACES, PODS};
 use crate::framework::plan::merge_diff::{json as to_json, merge_diff};
-use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest, Precondition};
+use crate::framework::plan::{Action, Plan, PlannedRequest, Precondition};
 use crate::framework::{Context, Controller, Failure, Item, Occurrence, Waker, Watch, itself};
 
 const FINALIZER: &str = "kubernetes";
@@ -87,24 +87,21 @@ fn reconcile(view: &View<'_>, aggregated: &[AggregatedApi], last_failure: Option
             uid: uid.clone(),
         })
     };
-    plan.step(
-        Concurrency::Together,
-        due.map(|content| &content.resource).filter(is_available).map(delete_all).collect(),
-    );
+    plan.together(due.map(|content| &content.resource).filter(is_available).map(delete_all));
     if !view.contents.is_empty() || !blocking.is_empty() {
         return plan;
     }
     let available = Vec::from_iter(view.resources.iter().filter(is_available));
     // Events have no cache, and an aggregated resource may have none.
     let uncached = available.iter().copied().filter(|resource| **resource == EVENTS || api_of(resource).is_some());
-    plan.step(Concurrency::Together, uncached.map(delete_all).collect());
+    plan.together(uncached.map(delete_all));
     let empty = |resource: &Resource| {
         PlannedRequest::from(Action::Confirm(Precondition::Empty {
             resource: resource.clone(),
             namespace: name.clone(),
         }))
     };
-    plan.step(Concurrency::Together, available.into_iter().map(empty).collect());
+    plan.together(available.into_iter().map(empty));
     finalize(&mut plan, view.namespace, name);
     plan
 }

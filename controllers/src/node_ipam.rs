@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::Node;
 use serde_json::json;
 
 use crate::framework::caches::resources::NODES;
-use crate::framework::plan::{Action, Plan, warning};
+use crate::framework::plan::{Action, Plan};
 use crate::framework::{Context, Controller, Item, Watch, itself};
 use crate::meta;
 
@@ -43,7 +43,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
     let Some(parts) = parts else {
         let about = meta::reference("v1", "Node", &view.node.metadata);
         let message = "no part of the cluster's pod address range is free: delete nodes that are gone, or set spec.podCIDR of this node";
-        plan.events.push(warning(&about, "CIDRNotAvailable", message));
+        plan.warn(&about, "CIDRNotAvailable", message);
         plan.wake(std::time::Duration::from_secs(30));
         return plan;
     };

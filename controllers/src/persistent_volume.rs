@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use crate::framework::caches::decode;
 use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, STORAGE_CLASSES};
 use crate::framework::caches::storage::{claim_of, volume_of};
-use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest};
+use crate::framework::plan::{Action, Plan, PlannedRequest};
 use crate::framework::{Context, Controller, Occurrence, Waker, Watch, itself};
 use crate::meta::at_revision;
 
@@ -76,7 +76,7 @@ fn hand_out(context: &Context<'_>, class: &str) -> Plan {
             )));
         }
     }
-    plan.step(Concurrency::Together, requests);
+    plan.together(requests);
     plan
 }
 

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::framework::caches::resources::{NODES, PODS};
 use crate::framework::caches::{Cached, Digest, decode, mentions};
-use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest, Precondition};
+use crate::framework::plan::{Action, Plan, Precondition};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch};
 use crate::node_health;
 use crate::pod_digest::condition;
@@ -62,7 +62,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
         return plan;
     } else {
         let gone = Precondition::Absent { resource: NODES, key: Key::new("", &**node), uid: None };
-        plan.step(Concurrency::Together, vec![PlannedRequest::from(Action::Confirm(gone))]);
+        plan.request(Action::Confirm(gone));
     }
     plan.request(terminated::delete(&view.pod, "it has no node"));
     plan
@@ -106,10 +106,7 @@ fn unmark(context: &Context<'_>, entry: &Cached) -> Option<Plan> {
 fn remove(pod: &Pod, evidence: &Evidence) -> Plan {
     let mut plan = Plan::default();
     if !forced_deletion::is_removed(pod) {
-        plan.step(
-            Concurrency::Together,
-            forced_deletion::fail(pod, json!({})).into_iter().map(PlannedRequest::from).collect(),
-        );
+        plan.together(forced_deletion::fail(pod, json!({})).map(Into::into));
         plan.request(delete_now(pod, evidence));
     }
     plan
@@ -147,7 +144,7 @@ fn remove_orphan(context: &Context<'_>, pod: &Pod, node: &str) -> Plan {
     let mut plan = Plan::default();
     let evidence = Evidence::of_deleted_node(&mut plan, node);
     let failure = forced_deletion::fail(pod, disrupted(pod, REASON, NODE_GONE, context.now));
-    plan.step(Concurrency::Together, failure.into_iter().map(PlannedRequest::from).collect());
+    plan.together(failure.map(Into::into));
     plan.request(delete_now(pod, &evidence));
     plan
 }

@@ -97,7 +97,7 @@ fn reconcile(caches: &Caches, key: &Key) -> Option<Plan> {
     let about = meta::reference("apps/v1", "Deployment", &deployment.metadata);
     let obstacle = obstacle(caches, spec.template.spec.as_ref()?, present.as_ref()).filter(|_| is_needed);
     if let Some(why) = &obstacle {
-        plan.events.push(warning(&about, REASON, format!("Only the nodes of this Deployment's pods answer: {why}")));
+        plan.warn(&about, REASON, format!("Only the nodes of this Deployment's pods answer: {why}"));
         plan.wake(REPORT_PERIOD);
     }
     if is_needed && obstacle.is_none() {

@@ -25,9 +25,7 @@ pub static CONTROLLER: Controller = Controller {
     ],
     reconcile: |context, item| {
         let mut plan = protect(&PROTECTION, context, item);
-        if let Some(update) = unused::update(context, &item.key) {
-            plan.request(update);
-        }
+        plan.together(unused::update(context, &item.key));
         plan
     },
 };

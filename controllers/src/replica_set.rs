@@ -16,7 +16,7 @@ use serde_json::json;
 
 use crate::framework::caches::resources::{PODS, REPLICA_SETS};
 use crate::framework::caches::{Cached, Caches, decode};
-use crate::framework::plan::{Action, Burst, Concurrency, Plan, PlannedRequest};
+use crate::framework::plan::{Action, Burst, Plan, PlannedRequest};
 use crate::framework::{Context, Controller, Failure, Item, Occurrence, Waker, Watch, controller_of, itself};
 use crate::meta::{self, Names};
 use crate::pod_digest::PodDigest;
@@ -128,14 +128,11 @@ fn manage(plan: &mut Plan, owner: Owner<'_>, view: &View<'_>, active: &[PodView<
     if active.len() < wanted {
         let missing = (wanted - active.len()).min(BURST);
         let mut names = Names::new(view.seed);
-        plan.step(
-            Concurrency::SlowStart,
-            Burst::default().take((0..missing).map(|_| create(owner, view.replica_set, &mut names))),
-        );
+        plan.slow_start(Burst::default().take((0..missing).map(|_| create(owner, view.replica_set, &mut names))));
     } else if active.len() > wanted {
         let surplus = (active.len() - wanted).min(BURST);
         let victims = ranking::first_to_go(active, view.related_nodes, view.now, surplus);
-        plan.step(Concurrency::Together, victims.iter().map(|pod| owner.delete(pod)).collect());
+        plan.together(victims.iter().map(|pod| owner.delete(pod)));
     }
 }
 

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::framework::caches::devices::{consumers, is_allocated, may_have_claims};
 use crate::framework::caches::resources::PODS;
 use crate::framework::caches::{Cached, Caches, Digest, decode};
-use crate::framework::plan::{Action, Concurrency, Deletion, Plan, PlannedRequest, Precondition};
+use crate::framework::plan::{Action, Deletion, Plan, PlannedRequest, Precondition};
 use crate::framework::{Context, Controller, Occurrence, Waker, Watch, itself};
 use crate::meta::at_revision;
 
@@ -73,7 +73,7 @@ fn reconcile(context: &Context<'_>, key: &Key) -> Option<Plan> {
             }
         }
     }
-    plan.step(Concurrency::Together, unknown);
+    plan.together(unknown);
     let mut finalizers = claim.metadata.finalizers.clone().unwrap_or_default();
     let is_protected = finalizers.iter().any(|finalizer| finalizer == FINALIZER);
     let has_lost_some = remaining.len() < consumers(&claim).len();

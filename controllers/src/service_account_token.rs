@@ -13,7 +13,7 @@ use serde_json::json;
 
 use crate::framework::caches::resources::{SECRETS, SERVICE_ACCOUNTS};
 use crate::framework::caches::{Cached, decode};
-use crate::framework::plan::{Action, Concurrency, Deletion, Plan, PlannedRequest, Precondition};
+use crate::framework::plan::{Action, Deletion, Plan, PlannedRequest, Precondition};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
 use crate::meta::at_revision;
 
@@ -50,7 +50,7 @@ pub fn reconcile(view: &View<'_>, item: &Item) -> Plan {
     let uid = annotation(view.secret, ACCOUNT_UID);
     let is_meant = |account: &&ServiceAccount| uid.is_none() || account.metadata.uid.as_deref() == uid;
     if let Some(account) = view.account.filter(is_meant) {
-        complete(view, account, item).into_iter().for_each(|patch| plan.request(patch));
+        plan.together(complete(view, account, item).map(Into::into));
         return plan;
     }
     let account = Key::new(item.key.namespace.clone(), name);
@@ -99,7 +99,7 @@ fn forget(accounts: &[ServiceAccount], secret: &Key) -> Plan {
     let patches: Vec<PlannedRequest> = accounts.iter().filter_map(strike).collect();
     if !patches.is_empty() {
         plan.request(Action::Confirm(Precondition::Absent { resource: SECRETS, key: secret.clone(), uid: None }));
-        plan.step(Concurrency::Together, patches);
+        plan.together(patches);
     }
     plan
 }

@@ -23,7 +23,7 @@ use crate::framework::caches::resources::{
 };
 use crate::framework::caches::storage_tasks::{owners, shared_handle};
 use crate::framework::caches::{Cached, mentions};
-use crate::framework::plan::{Plan, normal, warning};
+use crate::framework::plan::{Plan, normal};
 use crate::framework::{Context, Controller, Occurrence, Waker, Watch};
 use crate::meta::fnv1a;
 use crate::shared::storage_objects::{
@@ -111,7 +111,7 @@ fn check_claim(claim: &Value) -> Result<(), String> {
 
 impl Work<'_> {
     fn warn(&mut self, object: &Value, reason: &str, why: String) {
-        self.plan.events.push(warning(&about(object), reason, why));
+        self.plan.warn(&about(object), reason, why);
         self.plan.wake(RETRY);
     }
 
@@ -259,9 +259,7 @@ impl Work<'_> {
             Ok(true) if !is_deleting(volume) => {
                 self.plan.request(delete(PERSISTENT_VOLUMES, volume, "its directory has been removed"))
             }
-            Ok(true) => {
-                let_go(PERSISTENT_VOLUMES, volume, FINALIZER).into_iter().for_each(|request| self.plan.request(request))
-            }
+            Ok(true) => self.plan.together(let_go(PERSISTENT_VOLUMES, volume, FINALIZER)),
             Ok(false) => {}
         }
     }

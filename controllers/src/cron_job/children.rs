@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::{SCHEDULED, View, job_name, owner};
 use crate::framework::plan::merge_diff::between;
-use crate::framework::plan::{Plan, normal, warning};
+use crate::framework::plan::{Plan, normal};
 use crate::job::finished;
 use crate::meta;
 use crate::shared::wall_clock;
@@ -39,7 +39,7 @@ impl<'a> Children<'a> {
                 }
                 None => {
                     let message = format!("Saw a job that the controller did not create or forgot: {name}");
-                    plan.events.push(warning(&about, "UnexpectedJob", message));
+                    plan.warn(&about, "UnexpectedJob", message);
                 }
                 Some(end) if is_listed(job) => {
                     let message = format!("Saw completed job: {name}, condition: {}", end.type_);

@@ -4,7 +4,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::timetable::Timetable;
 use super::{View, owner};
-use crate::framework::plan::{Plan, warning};
+use crate::framework::plan::Plan;
 use crate::shared::wall_clock;
 
 /// From so many times missed on, a clock must be wrong, or nobody has acted for long.
@@ -44,19 +44,19 @@ pub(super) fn due(plan: &mut Plan, view: &View<'_>, last: Option<Timestamp>, tim
         let schedule = &view.cron_job.spec.schedule;
         let message =
             format!("invalid schedule: {schedule} : time difference between two schedules is less than 1 second");
-        plan.events.push(warning(&about, "InvalidSchedule", message));
+        plan.warn(&about, "InvalidSchedule", message);
         return Due { time: None, next: None };
     };
     let next = timetable.next(all.time.unwrap_or(all.earliest));
     let Some(time) = found.time else { return Due { time: None, next } };
     if found.missed > MANY {
         let message = "too many missed start times. Set or decrease .spec.startingDeadlineSeconds or check clock skew";
-        plan.events.push(warning(&about, "TooManyMissedTimes", message));
+        plan.warn(&about, "TooManyMissedTimes", message);
     }
     if closed.is_some_and(|closed| time < closed) {
         let missed = time.strftime("%a, %d %b %Y %H:%M:%S UTC");
         let message = format!("Missed scheduled time to start a job: {missed}");
-        plan.events.push(warning(&about, "MissSchedule", message));
+        plan.warn(&about, "MissSchedule", message);
         return Due { time: None, next };
     }
     Due { time: Some(time), next }

@@ -4,7 +4,7 @@ use k8s_openapi::api::batch::v1::Job;
 
 use super::{View, owner};
 use crate::framework::caches::resources::JOBS;
-use crate::framework::plan::{Concurrency, Deletion, Plan, PlannedRequest, normal, warning};
+use crate::framework::plan::{Deletion, Plan, PlannedRequest, normal, warning};
 use crate::job::finished;
 use crate::shared::wall_clock;
 
@@ -26,7 +26,7 @@ pub(super) fn clean_up(plan: &mut Plan, view: &View<'_>) {
         let surplus = ended.len().saturating_sub(limit);
         let deletions =
             ended.into_iter().take(surplus).map(|job| delete(view, job, "it is beyond its CronJob's history limit"));
-        plan.step(Concurrency::Together, deletions.collect());
+        plan.together(deletions);
     }
 }
 

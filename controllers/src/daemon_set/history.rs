@@ -11,7 +11,7 @@ use super::{View, owner};
 use crate::framework::caches::Cached;
 use crate::framework::caches::resources::{CONTROLLER_REVISIONS, DAEMON_SETS};
 use crate::framework::plan::merge_diff::json as to_json;
-use crate::framework::plan::{Action, Concurrency, Deletion, Plan, PlannedRequest};
+use crate::framework::plan::{Action, Deletion, Plan, PlannedRequest};
 use crate::meta;
 use crate::shared::controller_revision::{self, normal, template};
 
@@ -101,6 +101,6 @@ impl History<'_> {
         let reason = "it is beyond its DaemonSet's revisionHistoryLimit";
         let deletions =
             going.map(|revision| PlannedRequest::from(Deletion::new(CONTROLLER_REVISIONS, revision.object, reason)));
-        plan.step(Concurrency::Together, deletions.collect());
+        plan.together(deletions);
     }
 }

@@ -10,7 +10,7 @@ use super::facts::Facts;
 use super::node::Fit;
 use super::pods::DaemonPod;
 use super::{Create, Moves, owner};
-use crate::framework::plan::{Plan, normal, warning};
+use crate::framework::plan::{Plan, normal};
 use crate::pod_digest::Phase;
 use crate::shared::wall_clock;
 
@@ -51,7 +51,7 @@ fn tidy<'a>(plan: &mut Plan, facts: &Facts<'a>, (node, fit): (&str, Fit), moves:
         match pod.view.digest.phase {
             Phase::Failed => match wait(pod, facts.now) {
                 Ok(count) => {
-                    plan.events.push(warning(&about, "FailedDaemonPod", format!("{} kill it", found("failed"))));
+                    plan.warn(&about, "FailedDaemonPod", format!("{} kill it", found("failed")));
                     failures = failures.max(Some(count));
                     moves.delete.push(pod);
                 }

@@ -2,7 +2,7 @@
 
 use super::{Sets, View, actual, annotations, asked, by_creation};
 use crate::framework::caches::resources::REPLICA_SETS;
-use crate::framework::plan::{Concurrency, Deletion, Plan, PlannedRequest};
+use crate::framework::plan::{Deletion, Plan, PlannedRequest};
 
 /// Deletes the oldest revisions beyond `spec.revisionHistoryLimit`, only empty ones.
 pub(super) fn clean_up(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>) {
@@ -18,5 +18,5 @@ pub(super) fn clean_up(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>) {
     let reason = "it is empty, and beyond its Deployment's revisionHistoryLimit";
     let deletions =
         settled.map(|replica_set| PlannedRequest::from(Deletion::new(REPLICA_SETS, &replica_set.metadata, reason)));
-    plan.step(Concurrency::Together, deletions.collect());
+    plan.together(deletions);
 }

@@ -3,7 +3,7 @@
 use super::new_replica_set::{Ensured, Sync, ensure, sync};
 use super::status::Reason;
 use super::{Sets, View, asked, scale_to, wanted};
-use crate::framework::plan::{Concurrency, Plan, PlannedRequest};
+use crate::framework::plan::{Plan, PlannedRequest};
 use crate::meta;
 
 /// One move. The reason is news for the Progressing condition.
@@ -15,7 +15,7 @@ pub(super) fn advance(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>) -> Opti
     let shrunk: Vec<PlannedRequest> =
         sets.old.iter().filter(|old| asked(old) > 0).filter_map(|old| scale_to(view, spec, old, 0)).collect();
     if !shrunk.is_empty() {
-        plan.step(Concurrency::Together, shrunk);
+        plan.together(shrunk);
         return None;
     }
     let new_uid = sets.new.and_then(|new| new.metadata.uid.as_deref());
@@ -25,7 +25,7 @@ pub(super) fn advance(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>) -> Opti
     }
     match ensure(plan, view, sets) {
         Ensured::Ready(new) => {
-            plan.step(Concurrency::Together, scale_to(view, spec, new, wanted(spec)).into_iter().collect());
+            plan.together(scale_to(view, spec, new, wanted(spec)));
             None
         }
         Ensured::Planned(name) => name.map(Reason::Created),

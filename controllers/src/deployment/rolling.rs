@@ -7,7 +7,7 @@ use super::budget::budget;
 use super::new_replica_set::{Ensured, ensure};
 use super::status::Reason;
 use super::{Sets, View, asked, available, scale_to, total, wanted};
-use crate::framework::plan::{Concurrency, Plan, PlannedRequest};
+use crate::framework::plan::{Plan, PlannedRequest};
 
 /// One move. The reason is news for the Progressing condition.
 pub(super) fn advance(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>) -> Option<Reason> {
@@ -20,10 +20,10 @@ pub(super) fn advance(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>) -> Opti
     };
     let size = new_size(spec, sets);
     if size != asked(new) {
-        plan.step(Concurrency::Together, scale_to(view, spec, new, size).into_iter().collect());
+        plan.together(scale_to(view, spec, new, size));
         return None;
     }
-    plan.step(Concurrency::Together, shrink_old(view, spec, sets, new));
+    plan.together(shrink_old(view, spec, sets, new));
     None
 }
 

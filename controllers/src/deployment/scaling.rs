@@ -7,7 +7,7 @@ use k8s_openapi::api::apps::v1::{DeploymentSpec, ReplicaSet};
 use super::annotations::{DESIRED, MAX, number};
 use super::budget::budget;
 use super::{Sets, View, asked, available, by_creation, scale_to, wanted};
-use crate::framework::plan::{Concurrency, Plan};
+use crate::framework::plan::Plan;
 
 /// Whether some active replica set was scaled for another size.
 pub(super) fn is_wanted(spec: &DeploymentSpec, sets: &Sets<'_>) -> bool {
@@ -28,7 +28,7 @@ pub(super) fn scale(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>) {
         _ => proportionally(view, spec, active),
     };
     let requests = sizes.into_iter().filter_map(|(replica_set, size)| scale_to(view, spec, replica_set, size));
-    plan.step(Concurrency::Together, requests.collect());
+    plan.together(requests);
 }
 
 fn is_saturated(spec: &DeploymentSpec, sets: &Sets<'_>) -> bool {

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::framework::caches::resources::{DEPLOYMENTS, PODS, REPLICA_SETS};
 use crate::framework::caches::{Cached, Caches, Digest, decode, mentions};
-use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest};
+use crate::framework::plan::{Action, Plan, PlannedRequest};
 use crate::framework::{Context, Controller, Occurrence, Waker, Watch};
 use crate::pod_digest::annotations;
 
@@ -38,7 +38,7 @@ fn annotate_pods(context: &Context<'_>, key: &Key) -> Option<Plan> {
     let own = pods.filter(|pod| *pod.object.header().namespace == *key.namespace);
 
     let mut plan = Plan::default();
-    plan.step(Concurrency::Together, own.filter(lacks_annotation).map(|pod| annotate(&pod)).collect());
+    plan.together(own.filter(lacks_annotation).map(|pod| annotate(&pod)));
     Some(plan)
 }
 

@@ -13,7 +13,7 @@ use serde_json::json;
 use super::{Required, View, count};
 use crate::framework::caches::resources::POD_DISRUPTION_BUDGETS;
 use crate::framework::plan::merge_diff::{json as to_json, merge_diff};
-use crate::framework::plan::{Action, Plan, normal, warning};
+use crate::framework::plan::{Action, Plan, normal};
 use crate::meta;
 use crate::shared::pod_control::PodView;
 use crate::shared::wall_clock;
@@ -59,7 +59,7 @@ pub(super) fn report_failure(plan: &mut Plan, view: &View<'_>, why: &str) {
     let after = PodDisruptionBudgetStatus { conditions: Some(conditions), disruptions_allowed: Some(0), ..before };
     if write(plan, view, &after) {
         let message = format!("The pods that should be there cannot be counted: {why}");
-        plan.events.push(warning(&about(view), "CalculateExpectedPodCountFailed", message));
+        plan.warn(&about(view), "CalculateExpectedPodCountFailed", message);
     }
 }
 
@@ -79,7 +79,7 @@ fn evicted(plan: &mut Plan, view: &View<'_>) -> BTreeMap<String, Time> {
                 plan.wake(left);
                 waiting.insert(name.to_owned(), at.clone());
             }
-            _ => plan.events.push(warning(&reference(pod.object), "NotDeleted", "The pod was evicted, and stayed")),
+            _ => plan.warn(&reference(pod.object), "NotDeleted", "The pod was evicted, and stayed"),
         }
     }
     waiting

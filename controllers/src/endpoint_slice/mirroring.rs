@@ -14,7 +14,7 @@ use super::packing::{Group, pack};
 use super::{ENDPOINTS_MANAGED_BY, MANAGED_BY, SERVICE_NAME, delete, write};
 use crate::framework::caches::resources::{ENDPOINT_SLICES, ENDPOINTS, SERVICES};
 use crate::framework::caches::{Cached, decode};
-use crate::framework::plan::{Burst, Concurrency, Plan, warning};
+use crate::framework::plan::{Burst, Plan};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch};
 use crate::meta::{self, Names};
 
@@ -40,7 +40,7 @@ pub static CONTROLLER: Controller = Controller {
 fn reconcile(endpoints: Option<&Endpoints>, slices: &[EndpointSlice], seed: u64) -> Plan {
     let (mut plan, mut names) = (Plan::default(), Names::new(seed));
     let Some(endpoints) = endpoints else {
-        plan.step(Concurrency::Together, slices.iter().map(delete).collect());
+        plan.together(slices.iter().map(delete));
         return plan;
     };
     let (mut writes, mut deletions, metadata) = (Vec::new(), Vec::new(), metadata(endpoints));
@@ -62,15 +62,11 @@ fn reconcile(endpoints: Option<&Endpoints>, slices: &[EndpointSlice], seed: u64)
         subsets.iter().map(|all| addresses(all).count().saturating_sub(ADDRESSES_PER_SUBSET_MAX)).sum();
     if skipped > 0 && !writes.is_empty() {
         let message = format!("A subset may have {ADDRESSES_PER_SUBSET_MAX} addresses; {skipped} were not mirrored");
-        plan.events.push(warning(
-            &meta::reference("v1", "Endpoints", &endpoints.metadata),
-            "TooManyAddressesToMirror",
-            message,
-        ));
+        plan.warn(&meta::reference("v1", "Endpoints", &endpoints.metadata), "TooManyAddressesToMirror", message);
     }
-    plan.step(Concurrency::Together, writes);
+    plan.together(writes);
     if !burst.is_full() {
-        plan.step(Concurrency::Together, deletions);
+        plan.together(deletions);
     }
     plan
 }

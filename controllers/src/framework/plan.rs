@@ -181,8 +181,17 @@ impl Plan {
         self.steps.push(Step { requests: vec![request.into()], concurrency: Concurrency::Together, always: false });
     }
 
-    /// Adds a step; nothing when there are no requests.
-    pub(crate) fn step(&mut self, concurrency: Concurrency, requests: Vec<PlannedRequest>) {
+    /// Adds a step whose requests run at the same time; nothing when there are none.
+    pub(crate) fn together(&mut self, requests: impl IntoIterator<Item = PlannedRequest>) {
+        self.step(Concurrency::Together, requests.into_iter().collect());
+    }
+
+    /// Adds a step that runs by [`Concurrency::SlowStart`]; nothing when there are no requests.
+    pub(crate) fn slow_start(&mut self, requests: impl IntoIterator<Item = PlannedRequest>) {
+        self.step(Concurrency::SlowStart, requests.into_iter().collect());
+    }
+
+    fn step(&mut self, concurrency: Concurrency, requests: Vec<PlannedRequest>) {
         if !requests.is_empty() {
             self.steps.push(Step { requests, concurrency, always: false });
         }
@@ -191,6 +200,11 @@ impl Plan {
     /// Adds a step that runs even when the steps before failed.
     pub(crate) fn always(&mut self, action: Action) {
         self.steps.push(Step { requests: vec![action.into()], concurrency: Concurrency::Together, always: true });
+    }
+
+    /// Records a warning Event, whatever the steps do.
+    pub(crate) fn warn(&mut self, about: &ObjectReference, reason: &str, message: impl Into<String>) {
+        self.events.push(warning(about, reason, message));
     }
 
     /// Wakes at the earlier of two times.

@@ -159,7 +159,7 @@ pub(super) fn report_unused(plan: &mut Plan, config: &Chart, now: Timestamp) {
     }
     let about = reference(&CONFIGS.api_version(), "HelmChartConfig", &config.metadata);
     let message = format!("it has no effect without the HelmChart {}: create that, or delete this", config.key());
-    plan.events.push(warning(&about, "NoHelmChart", message));
+    plan.warn(&about, "NoHelmChart", message);
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ use crate::framework::caches::resources::{
 };
 use crate::framework::caches::{Cached, Caches};
 use crate::framework::plan::merge_diff::merge_diff;
-use crate::framework::plan::{Action, Concurrency, Deletion, Plan, PlannedRequest, warning};
+use crate::framework::plan::{Action, Deletion, Plan, PlannedRequest, warning};
 use crate::framework::{IDENTITY, Occurrence};
 
 const LAST_APPLIED: &str = "kontiki.io/last-applied";
@@ -128,7 +128,7 @@ impl Proxy<'_> {
     /// Adds the steps that end its service for the time being: an edited proxy gets an empty table, and any other is removed.
     pub(crate) fn retire(&self, plan: &mut Plan) {
         if !self.is_edited() {
-            return plan.step(Concurrency::Together, self.removal());
+            return plan.together(self.removal());
         }
 
         let has_own = |kind: &Kind| self.own_secret(*kind, 0).is_some();
@@ -136,7 +136,7 @@ impl Proxy<'_> {
             let empty = Configuration::default().document(kind);
             // An empty table is never too large, and its Secret keeps the metadata that it has.
             for requests in self.publish(&|name| json!({"name": name}), kind, &empty).unwrap_or_default() {
-                plan.step(Concurrency::Together, requests);
+                plan.together(requests);
             }
         }
     }
@@ -198,12 +198,8 @@ impl Proxy<'_> {
         let complaint: Option<Event> =
             about.map(|about| warning(about, "ProxyFailed", "The proxy cannot be deployed: "));
         for requests in steps {
-            plan.step(
-                Concurrency::Together,
-                requests
-                    .into_iter()
-                    .map(|request| PlannedRequest { on_failure: complaint.clone(), ..request })
-                    .collect(),
+            plan.together(
+                requests.into_iter().map(|request| PlannedRequest { on_failure: complaint.clone(), ..request }),
             );
         }
         Ok(())

@@ -30,7 +30,7 @@ use crate::framework::caches::resources::{
     NAMESPACES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, VOLUME_BACKUP_POLICIES, VOLUME_BACKUPS,
 };
 use crate::framework::caches::{Caches, decode, local_volumes::node_of};
-use crate::framework::plan::{Action, Concurrency, Deletion, Plan, PlannedRequest, merge_diff, warning};
+use crate::framework::plan::{Action, Deletion, Plan, PlannedRequest, merge_diff, warning};
 use crate::meta::{self, at_revision};
 
 pub(super) const FAILED_EVENT: &str = "VolumeBackupFailed";
@@ -149,7 +149,7 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Plan {
     if let Some(settings) =
         settings.as_ref().filter(|it| it.every() != "off" && record.as_ref().err() == Some(&NOT_LOCAL))
     {
-        plan.events.push(warning(&about(&json!(settings.claim)), FAILED_EVENT, NOT_LOCAL.2));
+        plan.warn(&about(&json!(settings.claim)), FAILED_EVENT, NOT_LOCAL.2);
         plan.wake(UNSUPPORTED_REPEAT);
     }
     let claim_uid = settings.as_ref().and_then(|settings| settings.claim.uid());
@@ -184,7 +184,7 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Plan {
         let spec = build!(VolumeBackupSpec { claim_name: key.name.to_string(), id: Some(id.clone()) });
         planned.push(create(VOLUME_BACKUPS, key, VolumeBackup::new(&name, spec)));
     }
-    plan.step(Concurrency::Together, planned);
+    plan.together(planned);
     plan
 }
 

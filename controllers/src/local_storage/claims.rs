@@ -70,7 +70,7 @@ pub(super) fn explain(caches: &Caches, key: &Key) -> Plan {
             return plan;
         }
         Ok(Err(why)) => {
-            plan.events.push(warning(&about(&claim), FAILED, why));
+            plan.warn(&about(&claim), FAILED, why);
             plan.wake(SOURCE_WAIT);
             return plan;
         }
@@ -82,7 +82,7 @@ pub(super) fn explain(caches: &Caches, key: &Key) -> Plan {
         Ok(_) => lack_of_room(caches, &claim),
     };
     if let Some(why) = why {
-        plan.events.push(warning(&about(&claim), FAILED, why));
+        plan.warn(&about(&claim), FAILED, why);
         plan.wake(REPEAT);
     }
     plan

@@ -17,7 +17,7 @@ use super::{annotation, delete, json_of, patch, reporting_nodes};
 use crate::framework::Context;
 use crate::framework::caches::Caches;
 use crate::framework::caches::resources::{CSI_DRIVERS, STORAGE_CLASSES};
-use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest};
+use crate::framework::plan::{Action, Plan, PlannedRequest};
 
 pub(super) const DEFAULT: &str = "local";
 /// The name of k3s' class, which also has plain directories.
@@ -154,6 +154,6 @@ pub(super) fn adjust(caches: &Caches) -> Plan {
         }
     }
     let mut plan = Plan::default();
-    plan.step(Concurrency::Together, requests);
+    plan.together(requests);
     plan
 }

@@ -102,9 +102,7 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Plan {
         plan.wake(LOOK_PERIOD);
     }
     pass.summarise(&mut status, scope, now);
-    if let Some(request) = patch_status(BACKUP_REHEARSALS, &object, &object.status, &Some(status)) {
-        plan.request(request);
-    }
+    plan.together(patch_status(BACKUP_REHEARSALS, &object, &object.status, &Some(status)));
     plan
 }
 

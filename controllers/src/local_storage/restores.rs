@@ -33,7 +33,7 @@ use crate::framework::caches::resources::{
     STORAGE_CLASSES, VOLUME_BACKUP_POLICIES, VOLUME_BACKUPS, VOLUME_RESTORES,
 };
 use crate::framework::caches::{Caches, decode, mentions};
-use crate::framework::plan::{Concurrency, Plan, PlannedRequest, merge_diff};
+use crate::framework::plan::{Plan, PlannedRequest, merge_diff};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
 use crate::shared::storage_objects::{delete, get, is_deleting, patch};
 
@@ -152,7 +152,7 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Plan {
         None => work.advance(),
     };
     work.record(turn);
-    plan.step(Concurrency::Together, std::mem::take(&mut work.requests));
+    plan.together(std::mem::take(&mut work.requests));
     if work.is_news(&before) {
         work.status.update_time = Some(Time::in_seconds(now));
         let change = json!({"status": merge_diff::between(&object.status, &Some(work.status))});

@@ -62,8 +62,7 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Plan {
         Some(content) => status_from(&content),
         None => match new_content(caches, &snapshot) {
             Ok(body) => {
-                body.into_iter()
-                    .for_each(|body| plan.request(Action::Create { resource: VOLUME_SNAPSHOT_CONTENTS, body }));
+                plan.together(body.map(|body| Action::Create { resource: VOLUME_SNAPSHOT_CONTENTS, body }.into()));
                 return plan;
             }
             Err(why) => {
@@ -180,10 +179,7 @@ pub(super) fn reconcile_content(context: &Context<'_>, key: &Key) -> Plan {
     let has_lost = !uid.is_empty() && snapshot.is_none_or(|it| *it.object.header().uid != *uid);
     let is_placed = !annotation(&content, SNAPSHOT_NODE).is_empty();
     if is_deleting(&content) {
-        let_go(VOLUME_SNAPSHOT_CONTENTS, &content, FINALIZER)
-            .into_iter()
-            .filter(|_| !is_placed)
-            .for_each(|request| plan.request(request));
+        plan.together(let_go(VOLUME_SNAPSHOT_CONTENTS, &content, FINALIZER).filter(|_| !is_placed));
     } else if has_lost && spec.deletion_policy() == "Delete" {
         plan.request(Action::Confirm(Precondition::Absent {
             resource: VOLUME_SNAPSHOTS,
@@ -206,7 +202,7 @@ pub(super) fn reconcile_content(context: &Context<'_>, key: &Key) -> Plan {
             }
             None => {
                 let why = "no node has its source: give a local volume's handle, or a snapshot's as `kontiki volume list` shows it";
-                plan.events.push(warning(&about(&content), "SnapshotFailed", why));
+                plan.warn(&about(&content), "SnapshotFailed", why);
                 plan.wake(RETRY * 12);
             }
         }

@@ -16,7 +16,7 @@ use super::restores::handles_in_exchange;
 use super::{NodePlan, about, annotation, bytes, delete, is_block, patch, size, trash};
 use crate::framework::caches::local_volumes::HOSTNAME;
 use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
-use crate::framework::plan::{normal, warning};
+use crate::framework::plan::normal;
 use crate::shared::storage_objects::{
     attribute, capacity, claim_of, handle, handle_for, is_deleting, let_go, reclaim_policy, storage,
 };
@@ -110,7 +110,7 @@ impl NodePlan<'_> {
 
     /// Warns for as long as this is called.
     pub(super) fn warn(&mut self, object: &Value, reason: &str, message: String) {
-        self.plan.events.push(warning(&about(object), reason, message));
+        self.plan.warn(&about(object), reason, message);
         self.plan.wake(REPEAT);
     }
 
@@ -127,11 +127,7 @@ impl NodePlan<'_> {
                 "the node has the data of volumes without a PersistentVolume ({orphans}): see `kontiki volume list`, and use or \
                  delete each after `kontiki volume adopt`"
             );
-            self.plan.events.push(warning(
-                &client::event_recorder::node_reference(self.name),
-                "OrphanedVolumes",
-                message,
-            ));
+            self.plan.warn(&client::event_recorder::node_reference(self.name), "OrphanedVolumes", message);
             self.plan.wake(ORPHAN_REPEAT);
         }
     }
@@ -211,8 +207,7 @@ impl NodePlan<'_> {
                 "cannot delete the data, because {loss}. It is deleted if the node returns; to forget it, run `kubectl delete pv {}`",
                 view::metadata(volume).name()
             );
-            self.plan.events.push(warning(&about(volume), "VolumeFailedDelete", message));
-            self.plan.wake(REPEAT);
+            self.warn(volume, "VolumeFailedDelete", message);
             self.let_go(volume);
             return false;
         }
@@ -224,8 +219,7 @@ impl NodePlan<'_> {
         } else if self.is_unreachable() {
             let message =
                 format!("the data is deleted when node {} returns; if it will not, delete the Node", self.name);
-            self.plan.events.push(warning(&about(volume), "VolumeFailedDelete", message));
-            self.plan.wake(REPEAT);
+            self.warn(volume, "VolumeFailedDelete", message);
         }
         true
     }
@@ -272,8 +266,7 @@ impl NodePlan<'_> {
         let Some(left) = self.room.checked_sub(more) else {
             let (name, room) = (self.name, size(self.room));
             let message = format!("node {name} has room for {room} more: free some disk space there, or request less");
-            self.plan.events.push(warning(&about(claim), "VolumeResizeFailed", message));
-            return self.plan.wake(REPEAT);
+            return self.warn(claim, "VolumeResizeFailed", message);
         };
         self.room = left;
         // Whoever sees the larger volume must see what was allocated to its claim.

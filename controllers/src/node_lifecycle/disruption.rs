@@ -19,7 +19,7 @@ use k8s_openapi::api::core::v1::{Node, Taint};
 use serde_json::json;
 
 use super::{patch, taints};
-use crate::framework::plan::{Concurrency, Plan, PlannedRequest};
+use crate::framework::plan::{Plan, PlannedRequest};
 use crate::node_health::{awaits_eviction, evicting, readiness, ready_condition};
 
 /// `--node-eviction-rate` of kube-controller-manager, as an interval.
@@ -65,7 +65,7 @@ pub(super) fn reconcile(view: &View<'_>) -> Plan {
     if !counted.is_empty() && counted.iter().all(|one| readiness(&one.node) != "True") {
         let tainted = view.nodes.iter().filter(|one| evicting(&one.node).is_some());
         let requests = tainted.map(|one| set_taints(&one.node, &taints::without_eviction(&one.node)));
-        plan.step(Concurrency::Together, requests.collect());
+        plan.together(requests);
         return plan;
     }
     // Nodes get a whole grace period after this master began to watch, and after the first of them came back from a full disruption.
@@ -95,7 +95,7 @@ pub(super) fn reconcile(view: &View<'_>) -> Plan {
             None => plan.wake(view.grace / 2),
         }
     }
-    plan.step(Concurrency::Together, requests);
+    plan.together(requests);
     plan
 }
 

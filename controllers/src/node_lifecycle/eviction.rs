@@ -12,7 +12,7 @@ use super::View;
 use super::liveness::NodeLiveness;
 use super::mobility::{Mobility, has_identity};
 use crate::framework::plan::merge_diff::json as to_json;
-use crate::framework::plan::{Concurrency, Plan, PlannedRequest, normal, warning};
+use crate::framework::plan::{Plan, PlannedRequest, normal, warning};
 use crate::meta;
 use crate::node_health::{NOT_READY, is_evicting, no_execute, readiness};
 use crate::pod_digest::PodDigest;
@@ -66,8 +66,8 @@ pub(super) fn plan(plan: &mut Plan, view: &View<'_>, liveness: &NodeLiveness, mo
             first.push(request);
         }
     }
-    plan.step(Concurrency::Together, first);
-    plan.step(Concurrency::Together, second);
+    plan.together(first);
+    plan.together(second);
 }
 
 fn conditions(pod: &Pod) -> impl Iterator<Item = &PodCondition> {

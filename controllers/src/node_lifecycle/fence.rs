@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{Pod, Taint};
 use kontiki_api::fence::CONDITION;
 
 use super::eviction::deciding_toleration;
-use crate::framework::plan::{Concurrency, Plan, PlannedRequest, normal, warning};
+use crate::framework::plan::{Plan, PlannedRequest, normal};
 use crate::meta;
 use crate::node_health::{NO_EXECUTE, UNREACHABLE};
 use crate::pod_digest::{PodDigest, condition};
@@ -40,7 +40,7 @@ pub(super) struct View<'a> {
 pub(super) fn plan(plan: &mut Plan, view: &View<'_>) {
     let wait = enforced_after(view.lease);
     for pod in view.pods.iter().filter(|pod| wants_fence(pod) && (wait.is_none() || !is_fenced(pod))) {
-        plan.events.push(warning(&meta::reference("v1", "Pod", &pod.metadata), "FenceNotArmed", NOT_ARMED));
+        plan.warn(&meta::reference("v1", "Pod", &pod.metadata), "FenceNotArmed", NOT_ARMED);
     }
     let fenced = view.pods.iter().filter(|pod| is_fenced(pod) && !forced_deletion::is_removed(pod));
     let (marked, mut others): (Vec<&Pod>, Vec<&Pod>) =
@@ -51,22 +51,16 @@ pub(super) fn plan(plan: &mut Plan, view: &View<'_>) {
     if !marked.is_empty() {
         plan.request(confirm(view.lease));
         let fail = |pod: &&Pod| forced_deletion::fail(pod, disrupted(pod, "DeletionByFence", MESSAGE, view.now));
-        plan.step(Concurrency::Together, marked.iter().filter_map(fail).map(PlannedRequest::from).collect());
+        plan.together(marked.iter().filter_map(fail).map(Into::into));
         let say = |pod: &Pod| normal(&meta::reference("v1", "Pod", &pod.metadata), "Fenced", MESSAGE);
-        plan.step(
-            Concurrency::Together,
-            marked.iter().map(|pod| PlannedRequest::from(delete_now(pod, &evidence)).say(say(pod))).collect(),
-        );
+        plan.together(marked.iter().map(|pod| PlannedRequest::from(delete_now(pod, &evidence)).say(say(pod))));
     }
     if others.is_empty() {
         return;
     }
     if (view.has_healthy_node)() {
         plan.request(confirm(view.lease));
-        plan.step(
-            Concurrency::Together,
-            others.iter().map(|pod| delete_gracefully(pod, "its fence has expired").into()).collect(),
-        );
+        plan.together(others.iter().map(|pod| delete_gracefully(pod, "its fence has expired").into()));
     } else {
         plan.wake(RECHECK);
     }

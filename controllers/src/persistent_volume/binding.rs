@@ -12,7 +12,7 @@ use super::{PROVISIONED_BY, patch_claim, patch_volume, phase};
 use crate::framework::Context;
 use crate::framework::caches::decode;
 use crate::framework::caches::resources::PERSISTENT_VOLUMES;
-use crate::framework::plan::{Action, Plan, normal, warning};
+use crate::framework::plan::{Action, Plan, normal};
 use crate::meta;
 
 /// On a volume whose file system has not yet grown with it: the size that its claim really has.
@@ -146,7 +146,7 @@ fn expand(plan: &mut Plan, claim: &ClaimView, volume: &VolumeView) {
             plan.request(patch_claim(&claim.facts, json!({"metadata": {"annotations": {RESIZER: csi.driver}}})));
         }
         None if volume.annotation(PROVISIONED_BY).is_none() => {
-            plan.events.push(warning(&claim.reference(), "VolumeResizeFailed", NOT_EXPANDABLE));
+            plan.warn(&claim.reference(), "VolumeResizeFailed", NOT_EXPANDABLE);
         }
         _ => {
             let message = "waiting for an external controller to expand this PVC";

@@ -11,7 +11,7 @@ use apimachinery::view::core::v1::PodStatus;
 use client::Key;
 
 use crate::framework::caches::resources::{NAMESPACES, PODS};
-use crate::framework::plan::{Concurrency, Deletion, Plan, PlannedRequest};
+use crate::framework::plan::{Deletion, Plan, PlannedRequest};
 use crate::framework::{Context, Controller, Occurrence, Waker, Watch};
 use crate::pod_digest::Phase;
 use crate::shared::pod_control::{PodView, views};
@@ -66,7 +66,7 @@ fn collect(context: &Context<'_>) -> Plan {
     }
     pods.sort_by_cached_key(|pod| (!is_evicted(pod), pod.digest.created, Key::of(pod.object)));
     let reason = "it has ended, and is beyond --terminated-pod-gc-threshold";
-    plan.step(Concurrency::Together, pods.iter().take(surplus.min(BURST)).map(|pod| delete(pod, reason)).collect());
+    plan.together(pods.iter().take(surplus.min(BURST)).map(|pod| delete(pod, reason)));
     plan
 }
 

@@ -19,7 +19,7 @@ use crate::framework::Context;
 use crate::framework::caches::devices::{consumers, is_allocated};
 use crate::framework::caches::resources::PODS;
 use crate::framework::caches::{Cached, Caches, decode};
-use crate::framework::plan::{Action, Burst, Concurrency, Plan, PlannedRequest, warning};
+use crate::framework::plan::{Action, Burst, Plan, PlannedRequest, warning};
 use crate::meta::{controller_uid, reference};
 use crate::shared::forced_deletion::patch_status;
 
@@ -71,7 +71,7 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Option<Plan> {
             Err(problem) => plan.events.push(complaint(&problem)),
         }
     }
-    plan.step(Concurrency::Together, creations);
+    plan.together(creations);
     burst.go_on(&mut plan);
     if statuses != known {
         plan.request(patch_status(&pod, &json!({"resourceClaimStatuses": statuses})));
@@ -142,5 +142,5 @@ fn reserve(plan: &mut Plan, pod: &str, uid: &str, mut claims: Vec<Cached>) {
         all.push(consumer(pod, uid));
         requests.push(PlannedRequest::from(patch(entry, "status", json!({"status": {"reservedFor": all}}))));
     }
-    plan.step(Concurrency::Together, requests);
+    plan.together(requests);
 }

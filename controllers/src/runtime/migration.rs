@@ -15,7 +15,7 @@ use super::expectations::Expectations;
 use super::{Acting, CATCH_UP, TICK};
 use crate::framework::Item;
 use crate::framework::caches::resources::NAMESPACES;
-use crate::framework::plan::{Concurrency, Plan};
+use crate::framework::plan::Plan;
 use crate::migration::{self, Migration, Remaining};
 
 /// How often the caches are checked for the writes of a round.
@@ -67,7 +67,7 @@ async fn run(migration: &'static Migration, acting: Arc<Acting>, recorder: Event
 
         tracing::info!(data = migration.name, writes = writes.len(), "migrating the data of an earlier release");
         let mut plan = Plan::default();
-        plan.step(Concurrency::Together, writes);
+        plan.together(writes);
         let applied = apply_plan(&acting, &recorder, plan).await;
         expectations.add(&item, applied.expected);
         while !expectations.met(&item, caches) {

@@ -206,7 +206,7 @@ mod tests {
 
     use super::*;
     use crate::framework::caches::resources::{NODES, PODS};
-    use crate::framework::plan::{Action, Concurrency, Plan, Precondition};
+    use crate::framework::plan::{Action, Plan, Precondition};
     use crate::testing::{parse_item, see};
 
     const IDLE: Controller =
@@ -285,7 +285,7 @@ mod tests {
             reconcile: |_, item| {
                 let (mut plan, body) = (Plan::default(), json!({"metadata": {"namespace": &*item.key.namespace}}));
                 let create = |_| Action::Create { resource: PODS, body: body.clone() }.into();
-                plan.step(Concurrency::Together, (0..item.key.name.parse::<u16>().unwrap()).map(create).collect());
+                plan.together((0..item.key.name.parse::<u16>().unwrap()).map(create));
                 plan
             },
             ..IDLE

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::framework::caches::resources::PODS;
 use crate::framework::caches::{Cached, Digest};
 use crate::framework::plan::merge_diff::json as to_json;
-use crate::framework::plan::{Action, Concurrency, Deletion, Plan, PlannedRequest, Precondition, normal, warning};
+use crate::framework::plan::{Action, Deletion, Plan, PlannedRequest, Precondition, normal, warning};
 use crate::framework::{Occurrence, Waker};
 use crate::meta;
 use crate::pod_digest::{PodDigest, condition};
@@ -78,7 +78,7 @@ pub(crate) fn reassign(plan: &mut Plan, resource: Resource, owner: &ObjectMeta, 
     if !patches.is_empty() {
         let uid = owner.uid.clone().unwrap_or_default();
         plan.request(Action::Confirm(Precondition::Alive { resource, key: meta::key(owner), uid }));
-        plan.step(Concurrency::Together, patches);
+        plan.together(patches);
     }
 }
 

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::framework::caches::finalizers;
 use crate::framework::caches::{Cached, Caches};
-use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest, Precondition};
+use crate::framework::plan::{Action, Plan, PlannedRequest, Precondition};
 use crate::framework::{Context, Item, Occurrence, Waker};
 use crate::meta::at_revision;
 use crate::shared::storage_objects::json_of;
@@ -53,7 +53,7 @@ fn reconcile(protection: &Protection, view: View<'_>) -> Plan {
                 let (by, used) = (user.resource.clone(), key.clone());
                 PlannedRequest::from(Action::Confirm(Precondition::Unused { key: used, by, uses: user.uses }))
             };
-            plan.step(Concurrency::Together, protection.users.iter().map(unused).collect());
+            plan.together(protection.users.iter().map(unused));
             rest.retain(|finalizer| finalizer != protection.finalizer);
         }
         _ => return plan,

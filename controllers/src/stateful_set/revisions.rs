@@ -7,7 +7,7 @@ use serde_json::json;
 use super::{Set, View, identity, key, name};
 use crate::framework::caches::resources::{CONTROLLER_REVISIONS, STATEFUL_SETS};
 use crate::framework::plan::merge_diff::json as to_json;
-use crate::framework::plan::{Action, Concurrency, Deletion, Plan, PlannedRequest};
+use crate::framework::plan::{Action, Deletion, Plan, PlannedRequest};
 use crate::meta;
 use crate::shared::controller_revision::{self, normal, template};
 
@@ -121,5 +121,5 @@ pub(super) fn clean_up(plan: &mut Plan, set: &Set<'_>) {
         .into_iter()
         .take(surplus)
         .map(|revision| PlannedRequest::from(Deletion::new(CONTROLLER_REVISIONS, &revision.metadata, reason)));
-    plan.step(Concurrency::Together, deletions.collect());
+    plan.together(deletions);
 }

@@ -3,7 +3,7 @@
 use apimachinery::int_or_string::{IntOrString, Rounding};
 
 use super::{Set, identity};
-use crate::framework::plan::{Concurrency, Plan};
+use crate::framework::plan::Plan;
 use crate::meta::int_or_string;
 use crate::shared::pod_control::PodView;
 
@@ -23,10 +23,7 @@ pub(super) fn advance(plan: &mut Plan, set: &Set<'_>) {
     let old = set.pods.range(reach).rev().map(|(_, pod)| pod).filter(|pod| is_old(pod));
     let (working, broken): (Vec<_>, Vec<_>) = old.partition(|pod| works(pod));
     let leave = broken.into_iter().chain(working.into_iter().take(left));
-    plan.step(
-        Concurrency::Together,
-        leave.map(|pod| identity::delete(set, pod, "its StatefulSet is being updated")).collect(),
-    );
+    plan.together(leave.map(|pod| identity::delete(set, pod, "its StatefulSet is being updated")));
 }
 
 /// A percentage is rounded down; one pod may always be missing, or nothing would move.

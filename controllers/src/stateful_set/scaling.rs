@@ -4,7 +4,7 @@ use client::event_recorder::Event;
 
 use super::claims::{self, Fate};
 use super::{Next, Set, identity, name};
-use crate::framework::plan::{Burst, Concurrency, Plan, PlannedRequest};
+use crate::framework::plan::{Burst, Plan, PlannedRequest};
 use crate::pod_digest::Phase;
 use crate::shared::pod_control::PodView;
 
@@ -41,10 +41,10 @@ pub(super) fn fill(plan: &mut Plan, set: &Set<'_>) -> Next {
     }
     moves.burst.go_on(plan);
     plan.events.extend(moves.events);
-    plan.step(Concurrency::Together, moves.repairs);
-    plan.step(Concurrency::Together, moves.removals);
-    plan.step(Concurrency::SlowStart, moves.claims);
-    plan.step(Concurrency::SlowStart, moves.creations);
+    plan.together(moves.repairs);
+    plan.together(moves.removals);
+    plan.slow_start(moves.claims);
+    plan.slow_start(moves.creations);
     next
 }
 
@@ -84,10 +84,10 @@ pub(super) fn shrink(plan: &mut Plan, set: &Set<'_>) -> Next {
     let reason = "its StatefulSet has no replica of this ordinal";
     let condemned = || set.pods.iter().rev().filter(|(ordinal, _)| !set.range.contains(ordinal)).map(|(_, pod)| pod);
     let owners = condemned().flat_map(|pod| claims::settle_owners(set, pod, Fate::IsCondemned));
-    plan.step(Concurrency::Together, owners.collect());
+    plan.together(owners);
     if !set.is_ordered() {
         let present = condemned().filter(|pod| pod.digest.deletion.is_none());
-        plan.step(Concurrency::Together, present.map(|pod| identity::delete(set, pod, reason)).collect());
+        plan.together(present.map(|pod| identity::delete(set, pod, reason)));
         return Next::Go;
     }
     let Some(highest) = condemned().next() else { return Next::Go };
