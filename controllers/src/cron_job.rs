@@ -128,8 +128,7 @@ fn status(view: &View<'_>, status: serde_json::Value, last_schedule: Option<Time
         Some(spans) => json!({"metadata": {"annotations": {runs::ANNOTATION: spans}}, "status": status}),
         None => json!({"status": status}),
     };
-    let patch = meta::at_revision(patch, view.cron_job.metadata.resource_version.as_deref());
-    Action::patch_status(CRON_JOBS, owner(view.cron_job).key(), patch)
+    Action::update_status(CRON_JOBS, &view.cron_job.metadata, patch)
 }
 
 fn seconds(time: Timestamp) -> String {

@@ -214,9 +214,7 @@ fn scale_to(view: &View<'_>, spec: &DeploymentSpec, replica_set: &ReplicaSet, si
 }
 
 fn patch_replica_set(replica_set: &ReplicaSet, patch: serde_json::Value) -> Action {
-    let metadata = &replica_set.metadata;
-    let patch = meta::at_revision(patch, metadata.resource_version.as_deref());
-    Action::patch(REPLICA_SETS, key(metadata), patch)
+    Action::update(REPLICA_SETS, &replica_set.metadata, patch)
 }
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {

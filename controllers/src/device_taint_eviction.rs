@@ -19,7 +19,7 @@ use crate::framework::caches::resources::PODS;
 use crate::framework::caches::{Cached, Caches, Digest, decode, mentions};
 use crate::framework::plan::{Action, Plan, PlannedRequest, normal};
 use crate::framework::{Context, Controller, Occurrence, Waker, Watch, itself};
-use crate::meta::{self, at_revision, reference};
+use crate::meta::{self, reference};
 use crate::shared::forced_deletion::{delete_gracefully, disrupted, patch_status};
 use crate::shared::pod_control::placed_at;
 
@@ -197,8 +197,8 @@ fn report(context: &Context<'_>, rule: &Key) -> Option<Plan> {
         observed_generation: found.metadata.generation,
         last_transition_time: since.unwrap_or(Time(context.now)),
     });
-    let patch = at_revision(json!({"status": {"conditions": conditions}}), found.metadata.resource_version.as_deref());
-    plan.request(Action::patch_status(DEVICE_TAINT_RULES, rule.clone(), patch));
+    let patch = json!({"status": {"conditions": conditions}});
+    plan.request(Action::update_status(DEVICE_TAINT_RULES, &found.metadata, patch));
     Some(plan)
 }
 

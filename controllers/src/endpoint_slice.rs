@@ -136,8 +136,7 @@ fn write(metadata: &ObjectMeta, family: &str, slot: Slot<'_>, names: &mut Names)
     }
     let endpoints = [existing, &slice].map(|slice| slice.endpoints.as_deref().unwrap_or_default());
     let patch = with_list(merge_diff(&before, &after), "endpoints", endpoints)?;
-    let patch = meta::at_revision(patch, existing.metadata.resource_version.as_deref());
-    Some(Action::patch(ENDPOINT_SLICES, meta::key(&existing.metadata), patch).into())
+    Some(Action::update(ENDPOINT_SLICES, &existing.metadata, patch).into())
 }
 
 /// The part of a slice that this controller decides on, without its endpoints.
@@ -213,7 +212,7 @@ fn zone(node: &Cached) -> Option<&str> {
 
 /// The zones of the nodes of these pods.
 fn zones(caches: &Caches, pods: &[Arc<Backend>]) -> BTreeMap<String, String> {
-    let zone_of = |name: &str| Some((name.to_owned(), zone(&caches.get(&NODES, &Key::new("", name))?)?.to_owned()));
+    let zone_of = |name: &str| Some((name.to_owned(), zone(&caches.named(&NODES, name)?)?.to_owned()));
     pods.iter().filter_map(|pod| zone_of(&pod.node_name()?)).collect_map()
 }
 

@@ -18,7 +18,7 @@ use crate::framework::caches::resources::{ENDPOINTS, PODS, SERVICES};
 use crate::framework::plan::merge_diff::{json as to_json, merge_diff, with_list};
 use crate::framework::plan::{Action, Deletion, Plan};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
-use crate::meta::{self, Strings};
+use crate::meta::Strings;
 use crate::pod_digest::backend::Backend;
 use crate::shared::batching::pause_left;
 
@@ -81,8 +81,7 @@ fn write(plan: &mut Plan, service: &Service, pods: &[Arc<Backend>], present: Opt
     };
     let subsets = [present, &wanted].map(|endpoints| endpoints.subsets.as_deref().unwrap_or_default());
     if let Some(patch) = with_list(merge_diff(&kept(present), &kept(&wanted)), "subsets", subsets) {
-        let patch = meta::at_revision(patch, present.metadata.resource_version.as_deref());
-        plan.request(Action::patch(ENDPOINTS, meta::key(&present.metadata), patch));
+        plan.request(Action::update(ENDPOINTS, &present.metadata, patch));
     }
 }
 

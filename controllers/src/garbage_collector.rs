@@ -19,7 +19,6 @@ use crate::framework::caches::resources::{CONTROLLER_REVISIONS, ENDPOINT_SLICES,
 use crate::framework::caches::{Cached, Caches, Lookup, finalizers};
 use crate::framework::plan::{Action, Deletion, Plan, PlannedRequest, Precondition, Propagation, normal};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
-use crate::meta;
 
 const FOREGROUND: &str = "foregroundDeletion";
 const ORPHAN: &str = "orphan";
@@ -216,9 +215,7 @@ fn owners_patch<'a>(resource: &Resource, object: &Cached, owners: impl Iterator<
 
 /// Lists are replaced whole, so the patch holds for this revision only.
 fn conditional(resource: &Resource, object: &Cached, patch: Value) -> Action {
-    let revision = object.object.revision().to_string();
-    let patch = meta::at_revision(patch, Some(&revision));
-    Action::patch(resource.clone(), Key::of(&object.object), patch)
+    Action::update_cached(resource.clone(), &object.object, patch)
 }
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {

@@ -234,7 +234,7 @@ fn proxy_name(gateway: &str) -> String {
 }
 
 fn definition(caches: &Caches, plural: &str) -> Option<Value> {
-    caches.get(&CUSTOM_RESOURCE_DEFINITIONS, &Key::new("", format!("{plural}.{GROUP}")))?.decode().ok()
+    caches.named(&CUSTOM_RESOURCE_DEFINITIONS, format!("{plural}.{GROUP}"))?.decode().ok()
 }
 
 fn served_versions(definition: &Value) -> impl Iterator<Item = CustomResourceDefinitionVersion<'_>> {
@@ -289,7 +289,7 @@ fn reconcile_class(caches: &Caches, key: &Key, now: &str) -> Option<Plan> {
     let disabled = caches.is_disabled(Component::Gateway);
     let resource = caches.served_resource(GROUP, &GATEWAY_CLASSES.plural)?;
     let Some(entry) = caches.get(&resource, key) else {
-        let definition = caches.get(&CUSTOM_RESOURCE_DEFINITIONS, &Key::new("", resource.to_string()))?;
+        let definition = caches.named(&CUSTOM_RESOURCE_DEFINITIONS, resource.to_string())?;
         if &*key.name == CLASS && !disabled && !definition.object.header().deleting {
             let body = json!({
                 "apiVersion": resource.api_version(), "kind": "GatewayClass",

@@ -18,7 +18,7 @@ use crate::framework::caches::resources::{
 use crate::framework::caches::{Cached, Caches, decode, mentions};
 use crate::framework::plan::{Action, Plan, PlannedRequest, normal, warning};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch};
-use crate::meta::{self, at_revision, reference};
+use crate::meta::{self, reference};
 
 mod definitions;
 mod job;
@@ -151,8 +151,7 @@ impl Chart {
         let manager = release.map(|_| MANAGER).or(self.annotation(MANAGED_BY).filter(|it| *it != MANAGER));
         let annotations = json!({MANAGED_BY: manager, RELEASE: release, retries::ANNOTATION: null});
         let metadata = json!({"finalizers": finalizers, "annotations": annotations});
-        let patch = at_revision(json!({"metadata": metadata}), self.metadata.resource_version.as_deref());
-        Action::patch(CHARTS, self.key(), patch).into()
+        Action::update(CHARTS, &self.metadata, json!({"metadata": metadata})).into()
     }
 }
 
@@ -165,7 +164,7 @@ fn is_complete(caches: &Caches) -> bool {
 
 /// Whether the release is to be left as it is. No Job can start in a namespace that is being deleted.
 fn is_left_alone(caches: &Caches, chart: &Chart) -> bool {
-    let namespace = caches.get(&NAMESPACES, &Key::new("", chart.key().namespace));
+    let namespace = caches.named(&NAMESPACES, chart.key().namespace);
     caches.is_disabled(Component::Helm)
         || chart.annotation(UNMANAGED).is_some()
         || chart.annotation(MANAGED_BY).is_some_and(|manager| manager != MANAGER)

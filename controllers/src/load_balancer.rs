@@ -174,8 +174,7 @@ fn write_status(service: &Service, ingress: &[LoadBalancerIngress], own: Vec<Val
     let (ingress, conditions) =
         (Some(ingress).filter(|it| !it.is_empty()), Some(conditions).filter(|it| !it.is_empty()));
     let patch = json!({"status": {"loadBalancer": {"ingress": ingress}, "conditions": conditions}});
-    let patch = meta::at_revision(patch, service.metadata.resource_version.as_deref());
-    Action::patch_status(SERVICES, key(service), patch)
+    Action::update_status(SERVICES, &service.metadata, patch)
 }
 
 fn wake_all(wake: &mut Waker<'_>) {

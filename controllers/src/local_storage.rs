@@ -147,7 +147,7 @@ fn reconcile_node(context: &Context<'_>, name: &str) -> Plan {
     let caches = context.caches;
     let [mut volumes, claims, contents] = [PERSISTENT_VOLUMES, PERSISTENT_VOLUME_CLAIMS, VOLUME_SNAPSHOT_CONTENTS]
         .map(|resource| Vec::from_iter(caches.of(&resource).by_term(&[TERM, name].concat()).iter().map(json_of)));
-    let node = caches.get(&NODES, &Key::new("", name)).as_ref().map_or_default(json_of);
+    let node = caches.named(&NODES, name).as_ref().map_or_default(json_of);
     let report = report_of(caches, name);
     let (room, images) = report.as_ref().map_or((0, 0), |report| (report.available, report.images.len()));
     let (tasks, now, requests, plan) = (BTreeMap::new(), context.now, Vec::new(), Plan::default());
@@ -244,7 +244,7 @@ fn of_claim(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     match Claim::of(&claim).spec().volume_name() {
         "" => wake.key(PERSISTENT_VOLUME_CLAIMS, occurrence.key.clone()),
         name => {
-            let volume = occurrence.caches.get(&PERSISTENT_VOLUMES, &Key::new("", name));
+            let volume = occurrence.caches.named(&PERSISTENT_VOLUMES, name);
             if let Some(node) = volume.and_then(|volume| node_of(&volume)) {
                 wake.named(NODES, node);
             }

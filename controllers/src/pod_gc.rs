@@ -72,7 +72,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let entry: Cached = context.caches.get(&PODS, &item.key)?;
     let entries = [entry];
     let pod = *views(&entries).first()?;
-    let node = context.caches.get(&NODES, &Key::new("", &*pod.digest.node));
+    let node = context.caches.named(&NODES, &*pod.digest.node);
     if pod.digest.deletion.is_some()
         && let Some(evidence) = node.as_ref().and_then(|node| Evidence::of_taint(&decode(&NODES, node)?))
     {
@@ -182,7 +182,7 @@ fn scheduled(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     let is_garbage = if digest.node.is_empty() {
         is_terminating
     } else {
-        let node = occurrence.caches.get(&NODES, &Key::new("", &*digest.node));
+        let node = occurrence.caches.named(&NODES, &*digest.node);
         node.is_none_or(|node| is_terminating && is_out_of_service(&node))
     };
     if is_garbage || (!is_terminating && occurrence.after.is_some_and(|pod| mentions(pod, BY_TAINT))) {

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use apimachinery::env::InjectedBug;
 use apimachinery::selector::LabelSelector;
+use client::Resource;
 use client::matching::label_selector;
-use client::{Key, Resource};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use serde_json::json;
@@ -18,7 +18,7 @@ use crate::framework::caches::resources::{PODS, REPLICA_SETS};
 use crate::framework::caches::{Cached, Caches, decode};
 use crate::framework::plan::{Action, Burst, Plan, PlannedRequest};
 use crate::framework::{Context, Controller, Failure, Item, Occurrence, Waker, Watch, controller_of, itself};
-use crate::meta::{self, Names};
+use crate::meta::Names;
 use crate::pod_digest::PodDigest;
 use crate::shared::batching::pause_left;
 use crate::shared::pod_control::{Claim, Owner, reassign, views, wake_adopters};
@@ -116,9 +116,7 @@ fn claim<'a>(owner: Owner<'_>, view: &View<'a>, selector: &LabelSelector) -> (Ve
 /// Sets the owners of a pod, if it still is this one.
 pub(crate) fn owners_patch(pod: &PodView<'_>, owners: Vec<serde_json::Value>) -> Action {
     let patch = json!({"metadata": {"ownerReferences": owners, "uid": pod.object.header().uid}});
-    let revision = pod.object.revision().to_string();
-    let patch = meta::at_revision(patch, Some(&revision));
-    Action::patch(PODS, Key::of(pod.object), patch)
+    Action::update_cached(PODS, pod.object, patch)
 }
 
 /// Creates what is missing, deletes what is too much.

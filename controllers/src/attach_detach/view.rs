@@ -171,7 +171,7 @@ pub(super) fn places(context: &Context<'_>, csi: &CsiVolume) -> BTreeMap<String,
         places.entry(node.object.header().name.to_string()).or_default();
     }
     for (node, place) in &mut places {
-        place.node = caches.get(&NODES, &Key::new("", node.as_str())).and_then(|entry| NodeState::of(&entry));
+        place.node = caches.named(&NODES, node.as_str()).and_then(|entry| NodeState::of(&entry));
         place.fence = place.node.as_ref().and_then(|node| Fence::of(context, node, &name));
         // The machine of a deleted Node may use the volume until its pods have been removed.
         if place.node.as_ref().is_some_and(|node| !node.managed) {

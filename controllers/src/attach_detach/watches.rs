@@ -37,7 +37,7 @@ fn wake_attachment(caches: &Caches, entry: &Cached, wake: &mut Waker<'_>) {
     if let Some(volume) = annotation(&attachment.metadata, ATTACHED_VOLUME) {
         wake.named(VOLUME_ATTACHMENTS, volume);
     } else if let Some(name) = attachment.spec.source.persistent_volume_name
-        && let Some(volume) = caches.get(&PERSISTENT_VOLUMES, &Key::new("", name))
+        && let Some(volume) = caches.named(&PERSISTENT_VOLUMES, name)
     {
         wake_volume(&volume, wake);
     }

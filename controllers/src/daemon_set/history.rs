@@ -1,7 +1,6 @@
 //! A DaemonSet's revision history, as ControllerRevisions.
 
 use apimachinery::stored::StoredObject;
-use client::Key;
 use k8s_openapi::api::apps::v1::ControllerRevision;
 use serde_json::json;
 
@@ -56,9 +55,7 @@ pub(super) fn settle<'a>(plan: &mut Plan, view: &View<'a>, mut all: Vec<&'a Revi
     };
     if present.number() < newest {
         let patch = json!({"revision": newest + 1});
-        let patch = meta::at_revision(patch, Some(&present.object.revision().to_string()));
-        let key = Key::of(present.object);
-        plan.request(Action::patch(CONTROLLER_REVISIONS, key, patch));
+        plan.request(Action::update_cached(CONTROLLER_REVISIONS, present.object, patch));
         return None;
     }
     Some(History { all, present })
@@ -74,9 +71,7 @@ fn create(plan: &mut Plan, view: &View<'_>, number: i64) {
     let name = revision.metadata.name.as_deref().unwrap_or_default();
     if view.revisions.iter().any(|other| *other.object.header().name == *name) {
         let patch = json!({"status": {"collisionCount": collisions + 1}});
-        let metadata = &view.daemon_set.metadata;
-        let patch = meta::at_revision(patch, metadata.resource_version.as_deref());
-        plan.request(Action::patch_status(DAEMON_SETS, owner.key(), patch));
+        plan.request(Action::update_status(DAEMON_SETS, &view.daemon_set.metadata, patch));
         return;
     }
     plan.request(Action::Create { resource: CONTROLLER_REVISIONS, body: to_json(&revision) });

@@ -71,7 +71,7 @@ fn scaled(caches: &Caches, owner: &OwnerReference) -> Option<(Resource, String)>
 fn custom(caches: &Caches, owner: &OwnerReference) -> Option<(Resource, String)> {
     let resource = caches.resource_of(&owner.api_version, &owner.kind)?.resource;
     let name = format!("{}.{}", resource.plural, resource.group);
-    let definition = caches.get(&CUSTOM_RESOURCE_DEFINITIONS, &Key::new("", name))?;
+    let definition = caches.named(&CUSTOM_RESOURCE_DEFINITIONS, name)?;
     let definition: Value = definition.decode().ok()?;
     let versions = CustomResourceDefinition::of(&definition).spec().versions();
     let version = versions.iter().find(|version| version.name() == resource.version)?;

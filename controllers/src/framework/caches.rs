@@ -500,6 +500,11 @@ impl Caches {
         self.inner.caches.read().get(resource)?.get(key)
     }
 
+    /// One object of a cluster-scoped resource.
+    pub(crate) fn named(&self, resource: &Resource, name: impl Into<Arc<str>>) -> Option<Cached> {
+        self.get(resource, &Key::new("", name))
+    }
+
     /// One object in its typed form. One that cannot be read is reported and skipped.
     pub fn typed<T: DeserializeOwned>(&self, resource: &Resource, key: &Key) -> Option<T> {
         decode(resource, &*self.get(resource, key)?)

@@ -4,11 +4,15 @@
 
 use std::time::Duration;
 
+use apimachinery::stored::StoredObject;
 use apimachinery::view::{self, Any, View as _};
 use client::event_recorder::{Event, Severity};
 use client::{Key, Resource};
 use k8s_openapi::api::core::v1::ObjectReference;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::Value;
+
+use crate::meta::{self, at_revision};
 
 mod burst;
 mod deletion;
@@ -117,6 +121,21 @@ impl Action {
     /// A merge patch of an object's `status`.
     pub(crate) fn patch_status(resource: Resource, key: Key, patch: Value) -> Self {
         Self::Patch { resource, key, subresource: "status", patch }
+    }
+
+    /// A merge patch that applies only while the object has the revision in `metadata`.
+    pub(crate) fn update(resource: Resource, metadata: &ObjectMeta, patch: Value) -> Self {
+        Self::patch(resource, meta::key(metadata), at_revision(patch, metadata.resource_version.as_deref()))
+    }
+
+    /// A merge patch of `status` that applies only while the object has the revision in `metadata`.
+    pub(crate) fn update_status(resource: Resource, metadata: &ObjectMeta, patch: Value) -> Self {
+        Self::patch_status(resource, meta::key(metadata), at_revision(patch, metadata.resource_version.as_deref()))
+    }
+
+    /// A merge patch that applies only while the object has the revision that a cache holds.
+    pub(crate) fn update_cached(resource: Resource, object: &StoredObject, patch: Value) -> Self {
+        Self::patch(resource, Key::of(object), at_revision(patch, Some(&object.revision().to_string())))
     }
 }
 

@@ -2,8 +2,8 @@
 
 use apimachinery::view::View as _;
 use apimachinery::view::apiextensions::v1::CustomResourceDefinitionVersion;
+use client::Resource;
 use client::built_in::Component;
-use client::{Key, Resource};
 use serde_json::{Map, Value, json};
 
 use super::{CHARTS, CONFIGS, GROUP};
@@ -12,7 +12,7 @@ use crate::framework::caches::{Cached, Caches};
 use crate::framework::plan::{Action, Plan};
 
 pub(super) fn find(caches: &Caches, resource: &Resource) -> Option<Cached> {
-    caches.get(&CUSTOM_RESOURCE_DEFINITIONS, &Key::new("", resource.to_string()))
+    caches.named(&CUSTOM_RESOURCE_DEFINITIONS, resource.to_string())
 }
 
 pub(super) fn create_missing(caches: &Caches) -> Plan {

@@ -77,7 +77,7 @@ impl Cluster for CachedCluster<'_> {
     }
 
     fn namespace_labels(&self, name: &str) -> BTreeMap<String, String> {
-        let entry = self.caches.get(&NAMESPACES, &Key::new("", name));
+        let entry = self.caches.named(&NAMESPACES, name);
         let labels = entry.iter().flat_map(|entry| entry.object.header().labels.iter());
         labels.map(|(key, value)| (key.to_string(), value.to_string())).collect_map()
     }

@@ -14,8 +14,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::backup_progress::age;
-use super::{NodePlan, annotation, json_of, patch};
+use super::{NodePlan, annotation, json_of};
 use crate::framework::caches::resources::PERSISTENT_VOLUMES;
+use crate::shared::storage_objects::annotate;
 use crate::shared::storage_tasks::{LOCAL_OWNER, given_tasks};
 
 /// On a PersistentVolume: its [`Suspicion`], as JSON.
@@ -91,12 +92,7 @@ impl NodePlan<'_> {
                 tasks.retain(|(node, key)| given_tasks(caches, node, LOCAL_OWNER).contains_key(key));
                 tasks.push((self.name.to_owned(), key.clone()));
                 let annotations = json!({SUSPICION: json!(Suspicion { tasks, is_open: true }).to_string()});
-                self.requests.push(patch(
-                    PERSISTENT_VOLUMES,
-                    &volume,
-                    "",
-                    json!({"metadata": {"annotations": annotations}}),
-                ));
+                self.requests.push(annotate(PERSISTENT_VOLUMES, &volume, &annotations));
                 self.tasks.insert(key.clone(), task.clone());
                 self.plan.wake(LOOK_AGAIN);
             }
@@ -109,12 +105,7 @@ impl NodePlan<'_> {
             Some(message) => self.warn(claim, REASON, message),
             None if annotation(volume, DAMAGE).is_empty() => {}
             None => {
-                self.requests.push(patch(
-                    PERSISTENT_VOLUMES,
-                    volume,
-                    "",
-                    json!({"metadata": {"annotations": {DAMAGE: null}}}),
-                ));
+                self.requests.push(annotate(PERSISTENT_VOLUMES, volume, &json!({DAMAGE: null})));
             }
         }
     }

@@ -31,7 +31,6 @@ use crate::framework::caches::resources::{
 };
 use crate::framework::caches::{Caches, decode, local_volumes::node_of};
 use crate::framework::plan::{Action, Deletion, Plan, PlannedRequest, merge_diff, warning};
-use crate::meta::{self, at_revision};
 
 pub(super) const FAILED_EVENT: &str = "VolumeBackupFailed";
 /// The label of the objects that no user has created.
@@ -139,7 +138,7 @@ fn activity_of(caches: &Caches, claim: &Key) -> Option<String> {
 
 pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Plan {
     let (caches, mut plan) = (context.caches, Plan::default());
-    let namespace = caches.get(&NAMESPACES, &Key::new("", key.namespace.clone()));
+    let namespace = caches.named(&NAMESPACES, key.namespace.clone());
     if namespace.is_some_and(|namespace| namespace.object.header().deleting) {
         return plan;
     }
@@ -252,8 +251,7 @@ fn tend_policy(
 
 /// What a schedule means for a volume that was created without one.
 fn expected_pause(caches: &Caches, settings: &BackupSettings) -> Option<String> {
-    let volume =
-        caches.get(&PERSISTENT_VOLUMES, &Key::new("", settings.claim.spec.as_ref()?.volume_name.as_deref()?))?;
+    let volume = caches.named(&PERSISTENT_VOLUMES, settings.claim.spec.as_ref()?.volume_name.as_deref()?)?;
     let node = node_of(&volume).filter(|_| settings.wants_wrapper() && is_large_and_plain(&json_of(&volume)))?;
     let Key { namespace, name } = settings.key();
     Some(format!(
@@ -295,9 +293,8 @@ pub(super) fn patch_status<S: Serialize>(
     before: &S,
     after: &S,
 ) -> Option<PlannedRequest> {
-    let patch =
-        at_revision(json!({"status": merge_diff::between(before, after)?}), object.resource_version().as_deref());
-    Some(Action::patch_status(resource, meta::key(object.meta()), patch).into())
+    let patch = json!({"status": merge_diff::between(before, after)?});
+    Some(Action::update_status(resource, object.meta(), patch).into())
 }
 
 fn create(resource: client::Resource, claim: &Key, mut object: impl ResourceExt + Serialize) -> PlannedRequest {

@@ -10,7 +10,6 @@
 use std::time::Duration;
 
 use apimachinery::view;
-use client::Key;
 use jiff::Timestamp;
 use kontiki_api::build;
 use kontiki_api::condition::Status;
@@ -26,10 +25,10 @@ use super::backup_objects::{FAILED_EVENT, next_requests, set_ready, set_saved};
 use super::backup_progress::{Progress, Schedule, age};
 use super::backup_settings::{BackupSettings, Cause};
 use super::volumes::form_of;
-use super::{NodePlan, about, annotation, backup_damage, patch};
+use super::{NodePlan, about, annotation, backup_damage};
 use crate::framework::caches::resources::{NAMESPACES, PERSISTENT_VOLUMES};
 use crate::framework::plan::{normal, warning};
-use crate::shared::storage_objects::{capacity, handle};
+use crate::shared::storage_objects::{annotate, capacity, handle};
 use crate::shared::storage_tasks::{self, LOCAL_OWNER};
 
 const SAVED: &str = "VolumeBackedUp";
@@ -154,7 +153,7 @@ impl NodePlan<'_> {
         }
         if state != before {
             changes[STATE] = json!(state).to_string().into();
-            let mut update = patch(PERSISTENT_VOLUMES, volume, "", json!({"metadata": {"annotations": changes}}));
+            let mut update = annotate(PERSISTENT_VOLUMES, volume, &changes);
             update.on_success = event;
             self.requests.push(update);
         }
@@ -203,7 +202,7 @@ impl NodePlan<'_> {
             return Err(loss.into());
         }
         let (claim, suspicion) = (settings.key(), Suspicion::parse(annotation(volume, SUSPICION)));
-        let namespace = self.caches.get(&NAMESPACES, &Key::new("", claim.namespace.clone()));
+        let namespace = self.caches.named(&NAMESPACES, claim.namespace.clone());
 
         // A task's key covers only some of its fields, so the name says what else must begin the backup again.
         let Occasion { mut name, cause, verify, schedule } = occasion;

@@ -15,12 +15,13 @@ use serde_json::{Value, json};
 use super::backup_settings::BackupSettings;
 use super::sources::{self, Fill, activity};
 use super::volumes::{FINALIZER, on_node};
-use super::{NodePlan, about, annotation, classes, is_block, json_of, patch, report_of, reporting_nodes, size, trash};
+use super::{NodePlan, about, annotation, classes, is_block, json_of, report_of, reporting_nodes, size, trash};
 use crate::framework::caches::Caches;
 use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
 use crate::framework::plan::{Plan, normal, warning};
 use crate::shared::storage_objects::{
-    PROVISIONING_FAILED as FAILED, class_of_pending, create_volume, handle_for, new_volume, requested, storage_of_size,
+    PROVISIONING_FAILED as FAILED, annotate, class_of_pending, create_volume, handle_for, new_volume, requested,
+    storage_of_size,
 };
 use crate::shared::storage_tasks::{self, LOCAL_OWNER};
 
@@ -58,12 +59,7 @@ pub(super) fn explain(caches: &Caches, key: &Key) -> Plan {
     match kind.as_ref().map(|kind| sources::of(caches, &claim, kind)) {
         Ok(Ok(Some(Fill { node: Some(node), .. }))) => {
             if annotation(&claim, SELECTED_NODE) != node {
-                plan.request(patch(
-                    PERSISTENT_VOLUME_CLAIMS,
-                    &claim,
-                    "",
-                    json!({"metadata": {"annotations": {SELECTED_NODE: node}}}),
-                ));
+                plan.request(annotate(PERSISTENT_VOLUME_CLAIMS, &claim, &json!({SELECTED_NODE: node})));
             }
             // The source may go.
             plan.wake(REPEAT);
@@ -116,7 +112,7 @@ impl NodePlan<'_> {
     pub(super) fn provision(&mut self, claim: &Value) {
         let Some(class) = class_of_pending(self.caches, claim, DRIVER) else { return };
         let Ok(kind) = volume_type(claim, &class) else { return };
-        if self.caches.get(&PERSISTENT_VOLUMES, &Key::new("", handle_for(claim))).is_some() {
+        if self.caches.named(&PERSISTENT_VOLUMES, handle_for(claim)).is_some() {
             return;
         }
         let mut fill = match sources::of(self.caches, claim, kind) {
@@ -146,13 +142,9 @@ impl NodePlan<'_> {
                 );
             }
             (Err(why), _) => {
-                let change = json!({"metadata": {"annotations": {SELECTED_NODE: null}}});
+                let deselect = annotate(PERSISTENT_VOLUME_CLAIMS, claim, &json!({SELECTED_NODE: null}));
                 let message = format!("node {} cannot have the volume: {why}; the pod is scheduled again", self.name);
-                return self.requests.push(patch(PERSISTENT_VOLUME_CLAIMS, claim, "", change).say(warning(
-                    &about(claim),
-                    FAILED,
-                    message,
-                )));
+                return self.requests.push(deselect.say(warning(&about(claim), FAILED, message)));
             }
         };
         let attributes = [

@@ -7,17 +7,17 @@ use std::time::Duration;
 use apimachinery::facts::class::{DEFAULT_STORAGE_CLASS as IS_DEFAULT, is_default_storage_class};
 use apimachinery::view::storage::v1::StorageClass;
 use apimachinery::view::{self, View as _};
-use client::Key;
 use client::built_in::Component;
 use client::storage::WAIT_FOR_FIRST_CONSUMER;
 use kontiki_api::local_storage::{DIRECTORY, DRIVER, IMAGE, PREFILL, TRASH, TYPE, WRAP};
 use serde_json::{Value, json};
 
-use super::{annotation, delete, json_of, patch, reporting_nodes};
+use super::{annotation, delete, json_of, reporting_nodes};
 use crate::framework::Context;
 use crate::framework::caches::Caches;
 use crate::framework::caches::resources::{CSI_DRIVERS, STORAGE_CLASSES};
 use crate::framework::plan::{Action, Plan, PlannedRequest};
+use crate::shared::storage_objects::annotate;
 
 pub(super) const DEFAULT: &str = "local";
 /// The name of k3s' class, which also has plain directories.
@@ -82,7 +82,7 @@ fn default_marks(yields: bool) -> Value {
 /// Without the CSIDriver, volumes would wait to be attached. It stays when local storage is disabled, for the existing ones.
 pub(super) fn ensure_driver(caches: &Caches) -> Plan {
     let mut plan = Plan::default();
-    if caches.get(&CSI_DRIVERS, &Key::new("", DRIVER)).is_none() && is_wanted(caches) {
+    if caches.named(&CSI_DRIVERS, DRIVER).is_none() && is_wanted(caches) {
         let body = json!({
             "apiVersion": "storage.k8s.io/v1", "kind": "CSIDriver", "metadata": {"name": DRIVER},
             "spec": {
@@ -111,7 +111,7 @@ pub(super) fn create(caches: &Caches) -> Plan {
         (DIRECTORIES, DIRECTORY, "Directories on the pod's node. Their size is neither reserved nor enforced."),
     ];
     for (name, kind, description) in classes {
-        if caches.get(&STORAGE_CLASSES, &Key::new("", name)).is_some() || !is_wanted(caches) {
+        if caches.named(&STORAGE_CLASSES, name).is_some() || !is_wanted(caches) {
             continue;
         }
         let mut annotations = json!({"kubernetes.io/description": description});
@@ -144,12 +144,7 @@ pub(super) fn adjust(caches: &Caches) -> Plan {
             let is_due =
                 if yields { annotation(class, IS_DEFAULT) == "true" } else { !annotation(class, YIELDED).is_empty() };
             if is_due {
-                requests.push(patch(
-                    STORAGE_CLASSES,
-                    class,
-                    "",
-                    json!({"metadata": {"annotations": default_marks(yields)}}),
-                ));
+                requests.push(annotate(STORAGE_CLASSES, class, &default_marks(yields)));
             }
         }
     }

@@ -251,7 +251,7 @@ impl Pass<'_> {
         let Self { caches, run, activities, .. } = self;
         let Run { restored, failed, without_backup, .. } = run;
         let failure = run.results.iter().find_map(|trial| Some((&trial.claim, trial.error.as_ref()?)));
-        let missing = scope.filter(|scope| caches.get(&NAMESPACES, &Key::new("", *scope)).is_none());
+        let missing = scope.filter(|scope| caches.named(&NAMESPACES, *scope).is_none());
         let unsaved = format!("claims without a backup: {without_backup}");
         let ready = match (failure, missing, run.end_time) {
             (Some((claim, error)), ..) => {
@@ -310,7 +310,7 @@ fn usable_node(caches: &Caches, name: &str) -> Option<(Value, NodeStorageStatus)
 /// The local volume to which a claim is bound, and that volume's node.
 fn local_volume(caches: &Caches, claim: &Key) -> Option<(Value, String)> {
     let claim = json_of(&caches.get(&PERSISTENT_VOLUME_CLAIMS, claim)?);
-    let entry = caches.get(&PERSISTENT_VOLUMES, &Key::new("", Claim::of(&claim).spec().volume_name()))?;
+    let entry = caches.named(&PERSISTENT_VOLUMES, Claim::of(&claim).spec().volume_name())?;
     let is_own = |volume: &Value| {
         is_provisioned(volume) && PersistentVolume::of(volume).spec().claim_ref().uid() == view::metadata(&claim).uid()
     };

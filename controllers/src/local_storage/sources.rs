@@ -107,7 +107,7 @@ pub(super) fn activity(progress: Option<&Progress>) -> String {
 fn of_restore(caches: &Caches, name: &str, claim: &Value, mut to: NewVolume) -> Result<Fill, String> {
     let namespace = view::metadata(claim).namespace();
     let own = view::metadata(claim).name();
-    let uid = caches.get(&NAMESPACES, &Key::new("", namespace)).map(|it| it.object.header().uid.to_string());
+    let uid = caches.named(&NAMESPACES, namespace).map(|it| it.object.header().uid.to_string());
     let serves = |it: &VolumeRestore| {
         let is_for_namespace = uid.is_some() && it.status.as_ref().is_some_and(|status| status.namespace_uid == uid);
         it.spec.mode == Mode::Fill && is_for_namespace && !it.has_ended() && it.metadata.deletion_timestamp.is_none()
@@ -140,7 +140,7 @@ fn restore(caches: &Caches, namespace: &str, claim: &str, version: &str, to: New
 pub(super) fn of_claim(caches: &Caches, namespace: &str, name: &str) -> Result<Data, String> {
     let claim = get(caches, &PERSISTENT_VOLUME_CLAIMS, namespace, name).filter(|claim| !is_deleting(claim));
     let claim = claim.ok_or_else(|| format!("the claim {name} does not exist, or is being deleted: name another"))?;
-    let entry = caches.get(&PERSISTENT_VOLUMES, &Key::new("", Claim::of(&claim).spec().volume_name()));
+    let entry = caches.named(&PERSISTENT_VOLUMES, Claim::of(&claim).spec().volume_name());
     let is_own = |volume: &Value| {
         claim_of(caches, volume).is_some_and(|it| view::metadata(&it).uid() == view::metadata(&claim).uid())
     };

@@ -83,7 +83,7 @@ fn is_for_one_pod(claim: &PersistentVolumeClaim) -> bool {
 /// The nodes that can reach the claim's volume, unless all can.
 fn node_affinity(caches: &Caches, claim: &PersistentVolumeClaim) -> Option<NodeSelector> {
     let name = claim.spec.as_ref()?.volume_name.as_deref()?;
-    let entry = caches.get(&PERSISTENT_VOLUMES, &Key::new("", name))?;
+    let entry = caches.named(&PERSISTENT_VOLUMES, name)?;
     decode::<PersistentVolume>(&PERSISTENT_VOLUMES, &entry)?.spec?.node_affinity?.required
 }
 

@@ -15,7 +15,6 @@ use serde_json::{Value, json};
 use crate::framework::caches::resources::{LEASES, NODES, PODS};
 use crate::framework::plan::merge_diff::json as to_json;
 use crate::framework::plan::{Action, Deletion, Plan, Precondition};
-use crate::meta;
 use crate::node_health::is_out_of_service;
 use crate::pod_digest::PodDigest;
 
@@ -78,8 +77,7 @@ pub(crate) fn enforced_after(lease: &Lease) -> Option<Duration> {
 
 /// A patch that changes nothing. It fails, and ends the plan, if the store has a renewal that the cache has not seen.
 pub(crate) fn confirm(lease: &Lease) -> Action {
-    let patch = meta::at_revision(json!({}), lease.metadata.resource_version.as_deref());
-    Action::patch(LEASES, meta::key(&lease.metadata), patch)
+    Action::update(LEASES, &lease.metadata, json!({}))
 }
 
 /// Whether only its finalizers keep the pod.
@@ -122,6 +120,5 @@ pub(crate) fn disrupted(pod: &Pod, reason: &str, message: &str, now: Timestamp) 
 
 /// Merges `status` into the pod's, if the pod has not changed.
 pub(crate) fn patch_status(pod: &Pod, status: &Value) -> Action {
-    let patch = meta::at_revision(json!({"status": status}), pod.metadata.resource_version.as_deref());
-    Action::patch_status(PODS, meta::key(&pod.metadata), patch)
+    Action::update_status(PODS, &pod.metadata, json!({"status": status}))
 }

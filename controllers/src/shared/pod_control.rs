@@ -199,7 +199,5 @@ pub(crate) fn patch_metadata(pod: &StoredObject, metadata: Value) -> Action {
 /// The same for another object.
 pub(crate) fn patch_metadata_of(resource: Resource, object: &StoredObject, mut metadata: Value) -> Action {
     view::meta::v1::ObjectMeta::edit(&mut metadata).uid().set(&*object.header().uid);
-    let revision = object.revision().to_string();
-    let patch = meta::at_revision(json!({ "metadata": metadata }), Some(&revision));
-    Action::patch(resource, Key::of(object), patch)
+    Action::update_cached(resource, object, json!({ "metadata": metadata }))
 }

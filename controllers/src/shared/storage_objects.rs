@@ -73,6 +73,11 @@ pub(crate) fn patch(
     Action::Patch { resource, key: key_of(metadata), subresource, patch }.into()
 }
 
+/// A merge patch of an object's annotations, on the same condition as [`patch`].
+pub(crate) fn annotate(resource: client::Resource, object: &Value, annotations: &Value) -> PlannedRequest {
+    patch(resource, object, "", json!({"metadata": {"annotations": annotations}}))
+}
+
 /// Deletes an object if it is still as it was read.
 pub(crate) fn delete(resource: client::Resource, object: &Value, reason: &'static str) -> PlannedRequest {
     Deletion::new(resource, object, reason).into()

@@ -60,7 +60,7 @@ pub(crate) fn reporting_nodes(caches: &Caches) -> Vec<String> {
 
 /// `None` unless the node exists and has opened its pool.
 pub(crate) fn report_of(caches: &Caches, name: &str) -> Option<NodeStorageStatus> {
-    caches.get(&NODES, &Key::new("", name))?;
+    caches.named(&NODES, name)?;
     storage_of(caches, name)?.status.filter(|status| !status.pool.is_empty())
 }
 
@@ -91,7 +91,7 @@ pub(crate) fn assign(
     owner: &str,
     tasks: &BTreeMap<String, Task>,
 ) -> Option<PlannedRequest> {
-    caches.get(&NODES, &Key::new("", name))?;
+    caches.named(&NODES, name)?;
     let given = storage_of(caches, name)?.spec.tasks;
 
     let withdrawn = given.keys().filter(|key| is_own(key, owner) && !tasks.contains_key(*key)).map(|key| (key, None));

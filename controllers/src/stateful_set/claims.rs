@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimVol
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use serde_json::json;
 
-use super::{Set, identity, key, name};
+use super::{Set, identity, name};
 use crate::framework::caches::resources::PERSISTENT_VOLUME_CLAIMS;
 use crate::framework::plan::merge_diff::json as to_json;
 use crate::framework::plan::{Action, Burst, PlannedRequest, normal, warning};
@@ -148,9 +148,7 @@ fn settle_owner(set: &Set<'_>, claim: &PersistentVolumeClaim, pod: &PodView<'_>,
     }
     let owners: Vec<&OwnerReference> = others.into_iter().chain(&wanted).collect();
     let patch = json!({"metadata": {"ownerReferences": owners}});
-    let patch = meta::at_revision(patch, claim.metadata.resource_version.as_deref());
-    let (resource, key) = (PERSISTENT_VOLUME_CLAIMS, key(&claim.metadata));
-    Some(Action::patch(resource, key, patch).into())
+    Some(Action::update(PERSISTENT_VOLUME_CLAIMS, &claim.metadata, patch).into())
 }
 
 #[cfg(test)]

@@ -1,7 +1,6 @@
 //! The name and identity of a StatefulSet's pod, and its creation and deletion.
 
 use apimachinery::stored::StoredObject;
-use client::Key;
 use client::event_recorder::Event;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ObjectReference, Pod};
@@ -100,9 +99,7 @@ pub(super) fn repair(ordinal: i64, pod: &PodView<'_>) -> Option<PlannedRequest> 
     if missing.is_empty() {
         return None;
     }
-    let revision = pod.object.revision().to_string();
-    let patch = meta::at_revision(json!({"metadata": {"labels": missing}}), Some(&revision));
-    Some(Action::patch(PODS, Key::of(pod.object), patch).into())
+    Some(Action::update_cached(PODS, pod.object, json!({"metadata": {"labels": missing}})).into())
 }
 
 /// Deletes a pod; how long it may take is its own matter.

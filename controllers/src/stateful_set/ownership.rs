@@ -5,7 +5,7 @@ use k8s_openapi::api::apps::v1::ControllerRevision;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
-use super::{View, identity, key, name};
+use super::{View, identity, name};
 use crate::framework::caches::resources::CONTROLLER_REVISIONS;
 use crate::framework::plan::{Action, PlannedRequest};
 use crate::meta;
@@ -67,6 +67,5 @@ fn adopt_revision(revision: &ControllerRevision, metadata: &ObjectMeta) -> Plann
     let mut owners = revision.metadata.owner_references.clone().unwrap_or_default();
     owners.push(meta::controller_reference("apps/v1", "StatefulSet", metadata));
     let patch = json!({"metadata": {"ownerReferences": owners}});
-    let patch = meta::at_revision(patch, revision.metadata.resource_version.as_deref());
-    Action::patch(CONTROLLER_REVISIONS, key(&revision.metadata), patch).into()
+    Action::update(CONTROLLER_REVISIONS, &revision.metadata, patch).into()
 }

@@ -63,8 +63,7 @@ pub(super) fn settle<'a>(
     };
     if equal.revision.unwrap_or_default() < newest {
         let metadata = &equal.metadata;
-        let patch = meta::at_revision(json!({"revision": newest + 1}), metadata.resource_version.as_deref());
-        plan.request(Action::patch(CONTROLLER_REVISIONS, key(metadata), patch));
+        plan.request(Action::update(CONTROLLER_REVISIONS, metadata, json!({"revision": newest + 1})));
         return None;
     }
     let told = view.stateful_set.status.as_ref().and_then(|status| status.current_revision.as_ref());

@@ -56,7 +56,7 @@ impl Caches {
 
     /// The owners of a node's tasks.
     pub(crate) fn owners_of_tasks(&self, node: &str) -> Vec<String> {
-        self.get(&NODE_STORAGES, &Key::new("", node)).map_or_default(|entry| owners(&entry))
+        self.named(&NODE_STORAGES, node).map_or_default(|entry| owners(&entry))
     }
 
     pub(crate) fn requests_for_backups(&self, claim: &Key) -> Vec<Cached> {

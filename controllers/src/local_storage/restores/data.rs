@@ -26,7 +26,7 @@ use super::{Restore, Turn};
 use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, VOLUME_BACKUPS};
 use crate::framework::plan::Action;
 use crate::shared::storage_objects::{
-    annotation, attribute, bytes, claim_of, delete, get, handle, is_deleting, patch, reclaim_policy, storage,
+    annotate, annotation, attribute, bytes, claim_of, delete, get, handle, is_deleting, patch, reclaim_policy, storage,
     storage_of_size,
 };
 use crate::shared::storage_tasks::{self, LOCAL_OWNER, report_of};
@@ -149,12 +149,7 @@ impl Restore<'_> {
             let task = self.task(record, &other);
             let (order, key) = (json!(task).to_string(), storage_tasks::key(LOCAL_OWNER, &Task::Restore(task)));
             if annotation(&other, RESTORING) != order {
-                self.requests.push(patch(
-                    PERSISTENT_VOLUMES,
-                    &other,
-                    "",
-                    json!({"metadata": {"annotations": {RESTORING: order}}}),
-                ));
+                self.requests.push(annotate(PERSISTENT_VOLUMES, &other, &json!({RESTORING: order})));
             }
             match report.outcomes.get(&key) {
                 Some(Outcome { error: Some(error), .. }) => {
@@ -184,9 +179,9 @@ impl Restore<'_> {
                 (self.volume(&record.name), self.volume(&record.other).filter(|it| handle(it) == record.other));
             let Some(own) = own else {
                 // The claim was deleted, and the new data stays with the second volume.
-                let change = json!({"metadata": {"annotations": {RESTORING: null}}});
+                let change = json!({RESTORING: null});
                 let other = other.filter(|other| !annotation(other, RESTORING).is_empty());
-                self.requests.extend(other.map(|other| patch(PERSISTENT_VOLUMES, &other, "", change)));
+                self.requests.extend(other.map(|other| annotate(PERSISTENT_VOLUMES, &other, &change)));
                 continue;
             };
             if handle(&own) == record.former_handle {

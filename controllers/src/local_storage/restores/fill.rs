@@ -17,7 +17,7 @@ use super::super::sources::{self, activity};
 use super::nodes::Needs;
 use super::{Restore, Turn};
 use crate::framework::caches::resources::{NAMESPACES, PERSISTENT_VOLUME_CLAIMS};
-use crate::shared::storage_objects::{annotation, class_of_pending, is_block, json_of, patch};
+use crate::shared::storage_objects::{annotate, annotation, class_of_pending, is_block, json_of};
 use crate::shared::storage_tasks::{self, LOCAL_OWNER, report_of};
 
 /// How long after a claim its pod or its workload may be created.
@@ -28,7 +28,7 @@ const REMARKS_MAX: usize = 5;
 impl Restore<'_> {
     pub(super) fn fill(&mut self) -> Result<Turn, String> {
         let name = &self.spec.namespace;
-        let namespace = self.caches.get(&NAMESPACES, &Key::new("", &**name));
+        let namespace = self.caches.named(&NAMESPACES, &**name);
         let uid = namespace.filter(|it| !it.object.header().deleting).map(|it| it.object.header().uid.to_string());
         match (&self.status.namespace_uid, uid) {
             (None, None) => return Ok(Turn::Waiting(format!("there is no namespace {name}: create it"))),
@@ -131,8 +131,7 @@ impl Restore<'_> {
         };
         node.map_or_else(Turn::Waiting, |node| {
             // One at a time, so that the next sees where the claims of the same workload are.
-            let change = json!({"metadata": {"annotations": {SELECTED_NODE: node}}});
-            self.requests.push(patch(PERSISTENT_VOLUME_CLAIMS, claim, "", change));
+            self.requests.push(annotate(PERSISTENT_VOLUME_CLAIMS, claim, &json!({SELECTED_NODE: node})));
             choosing
         })
     }

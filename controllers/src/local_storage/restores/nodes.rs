@@ -76,7 +76,7 @@ impl<'a> Needs<'a> {
         }
         let tie = |name: &String| {
             let claim = get(caches, &PERSISTENT_VOLUME_CLAIMS, namespace, name)?;
-            let entry = caches.get(&PERSISTENT_VOLUMES, &Key::new("", Claim::of(&claim).spec().volume_name()));
+            let entry = caches.named(&PERSISTENT_VOLUMES, Claim::of(&claim).spec().volume_name());
             let selected = Some(annotation(&claim, SELECTED_NODE).to_owned()).filter(|node| !node.is_empty());
             let volume = entry.as_ref().and_then(|it| it.decode::<PersistentVolume>().ok()).map(|it| Volume::new(&it));
             Some(Tie { claim: name.clone(), node: entry.map_or(selected, |entry| node_of(&entry)), volume })

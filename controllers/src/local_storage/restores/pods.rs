@@ -19,7 +19,7 @@ use super::{Restore, Turn};
 use crate::framework::caches::resources::{PERSISTENT_VOLUMES, PODS};
 use crate::framework::plan::Deletion;
 use crate::meta::controller_uid;
-use crate::shared::storage_objects::{annotation, is_deleting, json_of, patch};
+use crate::shared::storage_objects::{annotate, annotation, is_deleting, json_of};
 
 /// Added to the pods' own grace periods.
 const STOP_MARGIN: Duration = Duration::from_secs(120);
@@ -131,10 +131,9 @@ impl Restore<'_> {
         let is_set = |it: &Value| {
             annotation(it, HOLD) == self.name && view::metadata(it).annotations().get(CANDIDATE_NODES) == Some(&nodes)
         };
-        let change = json!({"metadata": {"annotations": {HOLD: self.name, CANDIDATE_NODES: nodes}}});
-        let requests = Vec::from_iter(
-            volumes.iter().filter(|it| !is_set(it)).map(|it| patch(PERSISTENT_VOLUMES, it, "", change.clone())),
-        );
+        let change = json!({HOLD: self.name, CANDIDATE_NODES: nodes});
+        let requests =
+            Vec::from_iter(volumes.iter().filter(|it| !is_set(it)).map(|it| annotate(PERSISTENT_VOLUMES, it, &change)));
         let is_done = requests.is_empty();
         self.requests.extend(requests);
         is_done
@@ -143,9 +142,9 @@ impl Restore<'_> {
     /// Lets pods mount the volumes again, and returns whether that is done.
     pub(super) fn release(&mut self) -> bool {
         let volumes = self.status.volumes.iter().filter_map(|record| self.volume(&record.name));
-        let change = json!({"metadata": {"annotations": {HOLD: null, CANDIDATE_NODES: null}}});
+        let change = json!({HOLD: null, CANDIDATE_NODES: null});
         let held = volumes.filter(|volume| annotation(volume, HOLD) == self.name);
-        let requests = Vec::from_iter(held.map(|volume| patch(PERSISTENT_VOLUMES, &volume, "", change.clone())));
+        let requests = Vec::from_iter(held.map(|volume| annotate(PERSISTENT_VOLUMES, &volume, &change)));
         let is_done = requests.is_empty();
         self.requests.extend(requests);
         is_done

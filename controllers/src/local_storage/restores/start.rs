@@ -2,7 +2,6 @@
 
 use apimachinery::view::core::v1::{PersistentVolume, PersistentVolumeClaim as Claim};
 use apimachinery::view::{self, View as _};
-use client::Key;
 use kontiki_api::build;
 use kontiki_api::local_storage::{DRIVER, POOL};
 use kontiki_api::volume_restore::{RestoredClaim, RestoredVolume, Step, VolumeRestore};
@@ -52,7 +51,7 @@ impl Restore<'_> {
         let uid = view::metadata(&claim).uid();
         let volume = self.volume(bound).filter(|volume| PersistentVolume::of(volume).spec().claim_ref().uid() == uid);
         let volume = volume.ok_or_else(|| format!("the claim {name} has no volume yet: see `kontiki why pvc`"))?;
-        let node = self.caches.get(&PERSISTENT_VOLUMES, &Key::new("", bound)).and_then(|entry| node_of(&entry));
+        let node = self.caches.named(&PERSISTENT_VOLUMES, bound).and_then(|entry| node_of(&entry));
         let former_node = node
             .filter(|_| is_provisioned(&volume))
             .ok_or_else(|| format!("the claim {name} has no volume of {DRIVER}: use its storage's own tools"))?;
