@@ -131,10 +131,7 @@ fn confirm(say: &mut dyn FnMut(&str)) -> Result<()> {
         io::stdin().is_terminal(),
         Usage("nothing was done, because there is no terminal to ask at: add --yes".into())
     );
-    say("Go on? [y/N]");
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer).context("cannot read the answer")?;
-    ensure!(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()), "nothing was done");
+    ensure!(kontiki_host::text::confirm(say)?, "nothing was done");
     Ok(())
 }
 

@@ -1,5 +1,6 @@
 //! Text for terminals: JSON, ages and tables.
 
+use anyhow::Context as _;
 use apimachinery::text::{Columns, printable};
 
 /// Indented JSON without the control characters that JSON allows in strings.
@@ -23,6 +24,14 @@ pub fn age(seconds: u64) -> String {
 pub fn align(rows: &[Vec<String>]) -> String {
     let rows: Vec<Vec<String>> = rows.iter().map(|row| row.iter().map(|cell| printable(cell)).collect()).collect();
     Columns::PLAIN.align(&rows).into_iter().map(|line| line + "\n").collect()
+}
+
+/// Asks the user whether to go on, and reads the answer from the standard input.
+pub fn confirm(say: &mut dyn FnMut(&str)) -> anyhow::Result<bool> {
+    say("Go on? [y/N]");
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer).context("cannot read the answer")?;
+    Ok(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))
 }
 
 #[cfg(test)]

@@ -115,10 +115,8 @@ fn confirm(dir: &Path, say: &mut dyn FnMut(&str)) -> Result<()> {
         return Ok(());
     }
 
-    say(&format!("This deletes {}, with its volumes and saved states.\nGo on? [y/N]", title(&cluster)));
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer).context("cannot read the answer")?;
-    let agrees = ["y", "yes"].contains(&answer.trim().to_lowercase().as_str());
+    say(&format!("This deletes {}, with its volumes and saved states.", title(&cluster)));
+    let agrees = kontiki_host::text::confirm(say)?;
     ensure!(agrees, "nothing was deleted. `kontiki stop` ends a cluster and keeps its data");
     Ok(())
 }

@@ -133,11 +133,7 @@ fn confirm(has_keys: bool, volumes: &[String], say: &mut dyn FnMut(&str)) -> Res
         );
         fixes.push_str(". To keep the recovery key, run `kontiki backup key > recovery.key`");
     }
-    say("Go on? [y/N]");
-
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer).context("cannot read the answer")?;
-    ensure!(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()), "nothing was changed{fixes}");
+    ensure!(kontiki_host::text::confirm(say)?, "nothing was changed{fixes}");
     Ok(true)
 }
 
