@@ -67,6 +67,13 @@ pub struct Host {
     pub worker: bool,
 }
 
+impl Host {
+    /// The processes that it runs: `server`, `agent`, or both.
+    pub fn roles(&self) -> impl Iterator<Item = &'static str> {
+        self.master.then_some("server").into_iter().chain(self.worker.then_some("agent"))
+    }
+}
+
 impl Cluster {
     /// The plan of a new cluster in `dir`.
     pub fn plan(dir: PathBuf, subnet: u8, proxy_port: u16, masters: u8, workers: u8, single: bool) -> Self {
@@ -125,6 +132,21 @@ impl Cluster {
     /// The masters.
     pub fn masters(&self) -> impl Iterator<Item = &Host> {
         self.hosts.iter().filter(|host| host.master)
+    }
+
+    /// The names of the masters.
+    pub fn master_names(&self) -> Vec<String> {
+        self.masters().map(|host| host.name.clone()).collect()
+    }
+
+    /// The host with this name.
+    pub fn host(&self, name: &str) -> Result<&Host> {
+        self.hosts.iter().find(|host| host.name == name).with_context(|| format!("there is no host {name}"))
+    }
+
+    /// Whether every host runs all its processes.
+    pub fn runs_fully(&self) -> bool {
+        self.running().len() == self.hosts.iter().flat_map(Host::roles).count()
     }
 
     /// The hosts that run pods.
@@ -197,10 +219,7 @@ impl Cluster {
     pub fn running(&self) -> Vec<(String, &'static str, Process)> {
         let mut running = Vec::new();
         for host in &self.hosts {
-            for (role, runs) in [("server", host.master), ("agent", host.worker)] {
-                if !runs {
-                    continue;
-                }
+            for role in host.roles() {
                 if let Some(process) = Process::load(&self.process_file(&host.name, role)).filter(Process::is_alive) {
                     running.push((host.name.clone(), role, process));
                 }

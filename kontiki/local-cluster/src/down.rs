@@ -26,7 +26,7 @@ use sys::extents::shut_down;
 pub use crate::volumes::mounts_below;
 use crate::{
     gateway,
-    kill::{KILL_DEADLINE, kill_all, pause},
+    kill::{KILL_DEADLINE, kill_all, pause, wait_while},
     network::{self, FABRIC},
     volumes,
 };
@@ -66,10 +66,7 @@ pub(crate) fn stop(cluster: &Cluster) -> Result<()> {
             process.signal(Signal::SIGCONT)?;
         }
 
-        let start = Instant::now();
-        while processes.iter().any(|(.., process)| process.is_alive()) && start.elapsed() < STOP_DEADLINE {
-            pause();
-        }
+        wait_while(STOP_DEADLINE, || processes.iter().any(|(.., process)| process.is_alive()));
     }
     halt(cluster)
 }
@@ -107,10 +104,7 @@ fn await_chaos(cluster: &Cluster) {
         let file = fs::File::open(cluster.dir.join("chaos/lock"));
         file.is_ok_and(|file| Flock::lock(file, FlockArg::LockSharedNonblock).is_err())
     };
-    let start = Instant::now();
-    while is_held() && start.elapsed() < CHAOS_DEADLINE {
-        pause();
-    }
+    wait_while(CHAOS_DEADLINE, is_held);
 }
 
 fn remove_files(dir: &Path, kept: &[OsString]) -> std::io::Result<()> {
@@ -148,10 +142,7 @@ fn end_pauses(cluster: &Cluster, host: &str) -> Result<()> {
         let arguments = fs::read_to_string(format!("/proc/{}/cmdline", process.pid()));
         arguments.is_ok_and(|arguments| arguments.contains("\0kontiki-volume-pause\0"))
     };
-    let start = Instant::now();
-    while found_on(cluster, host).iter().any(is_pause) && start.elapsed() < KILL_DEADLINE {
-        pause();
-    }
+    wait_while(KILL_DEADLINE, || found_on(cluster, host).iter().any(is_pause));
     Ok(())
 }
 
@@ -248,9 +239,8 @@ pub fn remove_cgroup(folder: &Path) -> Result<()> {
     }
     let start = Instant::now();
     loop {
-        match fs::remove_dir(folder) {
+        match linux::files::ignore_missing(fs::remove_dir(folder)) {
             Ok(()) => return Ok(()),
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
             Err(error) if start.elapsed() > KILL_DEADLINE => return Err(error.into()),
             Err(_) => pause(),
         }

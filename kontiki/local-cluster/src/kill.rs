@@ -6,6 +6,7 @@ use std::{
 };
 
 use anyhow::{Result, bail};
+use kontiki_access::cluster::Cluster;
 use kontiki_host::process::Process;
 use nix::sys::signal::Signal;
 
@@ -38,4 +39,18 @@ pub(crate) fn kill_all(find: impl Fn() -> Vec<Process>) -> Result<usize> {
 #[allow(clippy::disallowed_methods, reason = "the pause between two looks at a condition that has a deadline")]
 pub(crate) fn pause() {
     std::thread::sleep(PAUSE);
+}
+
+/// Kills those masters and agents of a cluster whose host and role `is_chosen` accepts.
+pub(crate) fn kill_running(cluster: &Cluster, is_chosen: impl Fn(&str, &str) -> bool) -> Result<usize> {
+    let chosen = || cluster.running().into_iter().filter(|(host, role, _)| is_chosen(host, role));
+    kill_all(|| chosen().map(|(.., process)| process).collect())
+}
+
+/// Waits while `holds` is true, for at most `limit`.
+pub(crate) fn wait_while(limit: Duration, holds: impl Fn() -> bool) {
+    let start = Instant::now();
+    while holds() && start.elapsed() < limit {
+        pause();
+    }
 }

@@ -19,7 +19,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use kontiki_access::cluster::{Cluster, Host};
 
 /// The fabric's name among the namespaces of a cluster.
@@ -152,11 +152,8 @@ pub(crate) fn free_subnet(first: u8) -> Result<u8> {
     let listed = kontiki_access::cluster::clusters::all().into_values().filter_map(|dir| Cluster::load(&dir).ok()?);
     taken.extend(listed.map(|cluster| cluster.gateway().octets()[2]));
 
-    let candidates = (0..=u8::MAX).map(|n| first.wrapping_add(n));
-    match candidates.into_iter().find(|n| !taken.contains(n)) {
-        Some(subnet) => Ok(subnet),
-        None => bail!("every network 10.213.0.0/24 to 10.213.255.0/24 is in use: remove a cluster with `kontiki down`"),
-    }
+    let free = (0..=u8::MAX).map(|n| first.wrapping_add(n)).find(|n| !taken.contains(n));
+    free.context("every network 10.213.0.0/24 to 10.213.255.0/24 is in use: remove a cluster with `kontiki down`")
 }
 
 /// The third bytes of all addresses in 10.213.0.0/16 that a listing of routes names.

@@ -3,10 +3,11 @@
 //! The kernel is shared, so two things differ from a real machine: unflushed writes survive outside the images of local volumes,
 //! and the boot ID stays.
 
-use std::{fs, io::ErrorKind};
+use std::fs;
 
 use anyhow::{Context as _, Result};
-use kontiki_access::cluster::{Cluster, Host};
+use kontiki_access::cluster::Cluster;
+use linux::files::ignore_missing;
 
 use crate::{down, network};
 
@@ -21,25 +22,18 @@ pub enum RunDir {
 
 /// Kills every process of a host, and removes what only its kernel knew: mounts, cgroups and all network state.
 pub fn off(cluster: &Cluster, host: &str, run_dir: RunDir) -> Result<()> {
-    let host = known(cluster, host)?;
+    let host = cluster.host(host)?;
     // Otherwise its kernel would close the connections of the dead, and go on forwarding.
     network::unplug(cluster, host)?;
     down::end_host(cluster, &host.name)?;
     let run = cluster.host_dir(&host.name).join("agent/run");
-    if run_dir == RunDir::Lost
-        && let Err(error) = fs::remove_dir_all(&run)
-        && error.kind() != ErrorKind::NotFound
-    {
-        return Err(error).with_context(|| format!("cannot remove {}", run.display()));
+    if run_dir == RunDir::Lost {
+        ignore_missing(fs::remove_dir_all(&run)).with_context(|| format!("cannot remove {}", run.display()))?;
     }
     network::renew(cluster, host)
 }
 
 /// Connects the host again. The caller starts its server and agent.
 pub fn on(cluster: &Cluster, host: &str) -> Result<()> {
-    network::plug_in(cluster, known(cluster, host)?)
-}
-
-fn known<'a>(cluster: &'a Cluster, name: &str) -> Result<&'a Host> {
-    cluster.hosts.iter().find(|host| host.name == name).with_context(|| format!("there is no host {name}"))
+    network::plug_in(cluster, cluster.host(host)?)
 }

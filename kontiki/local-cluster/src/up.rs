@@ -134,8 +134,8 @@ async fn start_cluster(args: &UpArgs, heal: Heal, say: &mut dyn FnMut(&str)) -> 
         settings.save(&dir)?;
         stop_for_changes(cluster, &former, &settings, say)?;
         scheduler_config::change(cluster, args.scheduler_config.as_ref(), say)?;
-        let expected: usize = cluster.hosts.iter().map(|h| usize::from(h.master) + usize::from(h.worker)).sum();
-        if args.restore.is_none() && cluster.running().len() == expected && !rejoin::is_needed(cluster).await? {
+
+        if args.restore.is_none() && cluster.runs_fully() && !rejoin::is_needed(cluster).await? {
             gateway::open(cluster, &settings.gateway(), say)?;
             say(&format!("The cluster in {} is running already; `kontiki status` shows it.", dir.display()));
             return Ok(());
@@ -260,18 +260,16 @@ fn stop_for_changes(
     if is_memory || settings.disabled != former.disabled {
         let flag = if is_memory { "--memory" } else { "--disable" };
         say(&format!("Stopping masters and agents to change {flag}; pods keep running"));
-        kill::kill_all(|| cluster.running().into_iter().map(|(.., process)| process).collect())?;
+        kill::kill_running(cluster, |_, _| true)?;
     } else if settings.agent_args != former.agent_args {
         say("Stopping the agents to change their flags; pods keep running");
-        let agents = || cluster.running().into_iter().filter(|(_, role, _)| *role == "agent");
-        kill::kill_all(|| agents().map(|(.., process)| process).collect())?;
+        kill::kill_running(cluster, |_, role| role == "agent")?;
     }
     let is_pool = settings.load_balancer_pool != former.load_balancer_pool;
     if is_pool || settings.server_args != former.server_args {
         let what = if is_pool { "the load balancer's pool" } else { "their flags" };
         say(&format!("Stopping the masters to change {what}; pods keep running"));
-        let masters = || cluster.running().into_iter().filter(|(_, role, _)| *role == "server");
-        kill::kill_all(|| masters().map(|(.., process)| process).collect())?;
+        kill::kill_running(cluster, |_, role| role == "server")?;
     }
     Ok(())
 }

@@ -87,8 +87,7 @@ pub(super) async fn run(up: &mut Up, say: &mut dyn FnMut(&str)) -> Result<()> {
     for (name, role) in joining {
         let host = cluster.hosts.iter().find(|host| host.name == name).context("the host is unknown")?;
         say(&format!("The {role} on {name} joins again with a new token"));
-        let running = || cluster.running().into_iter().filter(|(host, own, _)| (host, *own) == (&name, role));
-        kill::kill_all(|| running().map(|(.., process)| process).collect())?;
+        kill::kill_running(&cluster, |own_host, own_role| own_host == name && own_role == role)?;
         if let Some(mut child) = up.children.remove(&(name.clone(), role)) {
             child.wait()?;
         }

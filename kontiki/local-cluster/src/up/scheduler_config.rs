@@ -20,8 +20,7 @@ pub(super) fn path(dir: &Path) -> PathBuf {
 pub(super) fn change(cluster: &Cluster, given: Option<&SchedulerConfig>, say: &mut dyn FnMut(&str)) -> Result<()> {
     if save(&cluster.dir, given)? {
         say("Stopping the masters to change the scheduler's configuration; pods keep running");
-        let masters = || cluster.running().into_iter().filter(|(_, role, _)| *role == "server");
-        kill::kill_all(|| masters().map(|(.., process)| process).collect())?;
+        kill::kill_running(cluster, |_, role| role == "server")?;
     }
     Ok(())
 }

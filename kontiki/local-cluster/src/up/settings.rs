@@ -49,7 +49,7 @@ const OWN_SERVER_FLAGS: [&str; 20] = [
 ];
 
 /// A directory without the file has the default ones.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
     format: u32,
     /// The hosts reach this machine and each other, and nothing else.
@@ -87,19 +87,7 @@ impl Settings {
         let path = dir.join(FILE);
         let settings: Self = match files::read_if_present(&path)? {
             Some(text) => serde_json::from_slice(&text).with_context(|| format!("{} is damaged", path.display()))?,
-            None => Self {
-                format: FORMAT,
-                offline: false,
-                agent_args: Vec::new(),
-                agent_working_dir: None,
-                disabled: String::new(),
-                load_balancer_pool: None,
-                server_args: Vec::new(),
-                machines: false,
-                memory: None,
-                registry: None,
-                published: Vec::new(),
-            },
+            None => Self { format: FORMAT, ..Self::default() },
         };
         ensure!(
             matches!(settings.format, FORMAT | FORMAT_MACHINES),
