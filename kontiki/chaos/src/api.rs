@@ -203,3 +203,18 @@ pub(crate) async fn until<T>(mut ask: impl AsyncFnMut() -> Result<T>) -> Result<
         sleep(PAUSE).await;
     }
 }
+
+/// Repeats `attempt` until it succeeds or `limit` has passed, and returns its last outcome.
+pub(crate) async fn retry<T>(
+    limit: Duration,
+    pause: Duration,
+    mut attempt: impl AsyncFnMut() -> Result<T>,
+) -> Result<T> {
+    let deadline = Instant::now() + limit;
+    loop {
+        match attempt().await {
+            Err(_) if Instant::now() < deadline => sleep(pause).await,
+            outcome => return outcome,
+        }
+    }
+}

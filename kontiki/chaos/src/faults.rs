@@ -205,10 +205,14 @@ impl Fault {
     /// The program of a command line that it needs besides `ip`, and the package that has it.
     pub(crate) fn program(&self) -> Option<(&'static str, &'static str)> {
         match self.action {
-            Action::Filter(_) | Action::Cut(_) | Action::Isolate | Action::Busy => Some(("nft", "nftables")),
-            Action::Freeze | Action::DropProbes => Some(("nft", "nftables")),
             Action::Slow => Some(("tc", "iproute2")),
-            Action::Pod(
+            Action::Filter(_)
+            | Action::Cut(_)
+            | Action::Isolate
+            | Action::Busy
+            | Action::Freeze
+            | Action::DropProbes
+            | Action::Pod(
                 PodFault::Partition | PodFault::Loss | PodFault::Slow | PodFault::Delay | PodFault::DnsError,
             ) => Some(("nft", "nftables")),
             _ => None,
@@ -371,6 +375,11 @@ pub(crate) fn abridged(names: &[String]) -> String {
         Some((first, rest)) if rest.len() > 1 => format!("{} and {} more", first.join(", "), rest.len()),
         _ => names.join(", "),
     }
+}
+
+/// The index that a step's `pick` chooses among `count` candidates.
+pub(crate) fn picked(pick: u64, count: usize) -> usize {
+    usize::try_from(pick % count.max(1) as u64).unwrap_or(0)
 }
 
 #[cfg(test)]

@@ -66,6 +66,11 @@ impl Observer {
         self.seen.lock().leader()
     }
 
+    /// The leader without its term.
+    pub(crate) fn leader_name(&self) -> Option<String> {
+        self.leader().map(|(leader, _)| leader)
+    }
+
     /// Nothing, when all these masters answer and follow one leader; else who does not.
     pub(crate) fn problem(&self, masters: &[String]) -> Option<String> {
         self.seen.lock().problem(masters)

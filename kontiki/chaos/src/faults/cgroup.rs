@@ -146,17 +146,15 @@ pub(crate) fn enter(cluster: &Cluster, host: &str, short: Short, process: &Proce
 /// The group that a process is in.
 pub(crate) fn own(short: Short, process: &Process) -> Result<PathBuf> {
     let Hierarchy { mount, version } = short.hierarchy()?;
-    let path = format!("/proc/{}/cgroup", process.pid());
-    let text = fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
+    let text = super::process::read(process, "cgroup")?;
     let relative = relative(&text, short.controller(version), version);
-    let relative = relative.with_context(|| format!("{path} does not name the group"))?;
+    let relative = relative.with_context(|| format!("/proc/{}/cgroup does not name the group", process.pid()))?;
     Ok(mount.join(relative.trim_start_matches('/')))
 }
 
 /// Puts a process into all groups that another one is in.
 pub(crate) fn join(pid: u32, other: &Process) -> Result<()> {
-    let path = format!("/proc/{}/cgroup", other.pid());
-    let text = fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
+    let text = super::process::read(other, "cgroup")?;
     for Mount { point, file_system, options, .. } in mountinfo::read().context("/proc is not mounted")? {
         let group = match file_system.as_str() {
             "cgroup" => options.iter().find_map(|controller| relative(&text, controller, Version::V1)),

@@ -74,12 +74,7 @@ pub(crate) fn set(cluster: &Cluster, host: &str, ahead: SignedDuration) -> Resul
 /// Lets them take the machine's time again.
 pub(crate) fn reset(cluster: &Cluster, host: &str) -> Result<()> {
     let path = cluster.clock_file(host);
-    match fs::remove_file(&path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(error).with_context(|| format!("cannot remove {}", path.display()))
-        }
-        _ => Ok(()),
-    }
+    linux::files::ignore_missing(fs::remove_file(&path)).with_context(|| format!("cannot remove {}", path.display()))
 }
 
 /// What shows that these masters have taken a wrong time: the last offset that each has logged.

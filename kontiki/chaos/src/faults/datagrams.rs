@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    fs::{self, File},
+    fs,
     net::{Ipv4Addr, UdpSocket},
     path::{Path, PathBuf},
     time::{Duration, Instant},
@@ -11,7 +11,6 @@ use std::{
 use anyhow::{Context as _, Result, anyhow, ensure};
 use kontiki_access::cluster::Cluster;
 use kontiki_local_cluster::down::in_pods_of;
-use nix::sched::{CloneFlags, setns};
 
 use super::{
     POD_VARIABLE,
@@ -148,7 +147,7 @@ impl Socket {
     fn open(name: String, namespace: Option<&Path>, peer: Ipv4Addr) -> Result<Self> {
         let bind = || {
             if let Some(namespace) = namespace {
-                setns(File::open(namespace)?, CloneFlags::CLONE_NEWNET)?;
+                super::link::enter(namespace)?;
             }
             // Connecting looks up the route, and sends nothing.
             let route = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;

@@ -19,13 +19,12 @@ const LISTEN: &str = "0A";
 
 /// How many descriptors a process may have: its soft limit, and its hard one.
 fn limits(process: &Process) -> Result<(u64, u64)> {
-    let path = format!("/proc/{}/limits", process.pid());
-    let text = fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
+    let text = super::process::read(process, "limits")?;
     let line = text.lines().find_map(|line| line.strip_prefix("Max open files"));
     let mut numbers = line.unwrap_or_default().split_ascii_whitespace().map(str::parse);
     match (numbers.next(), numbers.next()) {
         (Some(Ok(soft)), Some(Ok(hard))) => Ok((soft, hard)),
-        _ => anyhow::bail!("{path} names no limit of open files"),
+        _ => anyhow::bail!("/proc/{}/limits names no limit of open files", process.pid()),
     }
 }
 
@@ -68,8 +67,7 @@ fn left(process: &Process) -> Result<usize> {
 
 /// How many connections wait to be accepted in the network of a process.
 fn waiting(process: &Process) -> Result<usize> {
-    let path = format!("/proc/{}/net/tcp", process.pid());
-    Ok(backlog(&fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?))
+    Ok(backlog(&super::process::read(process, "net/tcp")?))
 }
 
 /// Of a socket that listens, the receive queue is of connections (proc_net_tcp of the kernel's documentation).

@@ -82,7 +82,7 @@ impl Filter {
             Action::Filter(Lost::WithOneMaster) => {
                 let mut filter = new(&[Group::Masters], Direction::Both, Packets::All);
                 filter.links.retain(|(_, other)| !unhealed.contains(&Undo::Unfilter(other.name().to_owned())));
-                let picked = usize::try_from(pick % filter.links.len().max(1) as u64).unwrap_or(0);
+                let picked = super::picked(pick, filter.links.len());
                 filter.links = Vec::from_iter(filter.links.get(picked).cloned());
                 filter
             }

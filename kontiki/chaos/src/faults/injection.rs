@@ -3,10 +3,7 @@
 use std::{path::PathBuf, process::Child, time::Duration};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use kontiki_access::{
-    cluster::{Cluster, Host},
-    etcd::Access,
-};
+use kontiki_access::{cluster::Cluster, etcd::Access};
 use kontiki_host::process::Process;
 use kontiki_local_cluster::{down::found_on, power::RunDir};
 use nix::sys::signal::Signal;
@@ -117,7 +114,7 @@ impl Injection {
         match self.fault.action {
             Action::Cut(_) => {
                 if let (Target::EachMaster, [victim]) = (self.fault.target, self.hosts.as_slice()) {
-                    before.elsewhere = steering::steer(cluster, known(cluster, victim)?).await?.err();
+                    before.elsewhere = steering::steer(cluster, cluster.host(victim)?).await?.err();
                 }
             }
             Action::Unplug | Action::Flap => before.link_changes = self.sum(|host| link::changes(cluster, host))?,
@@ -144,11 +141,10 @@ impl Injection {
         let role = |host: &str| self.fault.role(cluster, host).to_owned();
         let hosts = |undo: fn(String) -> Undo| self.hosts.iter().cloned().map(undo).collect();
         let boots = self.hosts.iter().flat_map(|host| power::boot(cluster, host));
+        let starts = self.hosts.iter().map(|host| Undo::Start(host.clone(), role(host)));
         let resumes = self.processes.iter().copied().map(Undo::Continue);
         match self.fault.action {
-            Action::Kill | Action::NoQuorum(_) => {
-                self.hosts.iter().map(|host| Undo::Start(host.clone(), role(host))).collect()
-            }
+            Action::Kill | Action::NoQuorum(_) => starts.collect(),
             Action::PowerOff => boots.collect(),
             Action::Disaster(Disaster::BitFlip) => {
                 self.flips().iter().cloned().map(Undo::FlipBack).chain(boots).collect()
@@ -173,10 +169,7 @@ impl Injection {
                 let limits = self.processes.iter().zip(&self.before.descriptors);
                 limits.map(|(process, limit)| Undo::Descriptors(*process, *limit)).collect()
             }
-            Action::LimitMemory => {
-                let starts = self.hosts.iter().map(|host| Undo::Start(host.clone(), role(host)));
-                self.releases(Short::Memory).chain(starts).collect()
-            }
+            Action::LimitMemory => self.releases(Short::Memory).chain(starts).collect(),
             Action::LimitCpu(_) => self.releases(Short::Cpu).collect(),
             Action::SlowDisk(_) => self.releases(Short::Disk).collect(),
         }
@@ -275,12 +268,12 @@ impl Injection {
         let mut others = Vec::new();
         for member in members.iter().filter(|member| member.name != *leader && !member.is_learner) {
             // An impaired master is not ready, and would get no votes.
-            let is_ready = crate::api::is_ready(cluster, known(cluster, &member.name)?).await;
+            let is_ready = crate::api::is_ready(cluster, cluster.host(&member.name)?).await;
             others.extend(is_ready.then_some(member.id));
         }
         ensure!(!others.is_empty(), "no other master votes and is ready");
-        let picked = usize::try_from(self.pick % others.len() as u64).unwrap_or(0);
-        let request = MoveLeaderRequest { target_id: others[picked] };
+
+        let request = MoveLeaderRequest { target_id: others[super::picked(self.pick, others.len())] };
         MaintenanceClient::new(access.channel(&url)?).move_leader(request).await?;
         Ok(())
     }
@@ -301,12 +294,12 @@ impl Injection {
                 }
                 Action::LimitDescriptors => {
                     for (host, process) in self.hosts.iter().zip(&self.processes) {
-                        self.crowd.press(process, known(cluster, host)?.address).await?;
+                        self.crowd.press(process, cluster.host(host)?.address).await?;
                     }
                 }
                 Action::Clock(moved) => {
                     for host in &self.hosts {
-                        self.clocks.look(cluster, kube, known(cluster, host)?).await;
+                        self.clocks.look(cluster, kube, cluster.host(host)?).await;
                     }
                     let next = match moved {
                         Moved::Jumps => u64::from(Instant::now() >= middle),
@@ -337,7 +330,7 @@ impl Injection {
     async fn long_flushes(&self, cluster: &Cluster) -> Result<u64> {
         let mut all = 0;
         for host in &self.hosts {
-            let told = timeout(METRICS_TIMEOUT, flushes::long(cluster, known(cluster, host)?)).await;
+            let told = timeout(METRICS_TIMEOUT, flushes::long(cluster, cluster.host(host)?)).await;
             all += told.with_context(|| format!("{host} serves no metrics"))??;
         }
         Ok(all)
@@ -420,10 +413,6 @@ impl Injection {
     fn sum(&self, of: impl Fn(&str) -> Result<u64>) -> Result<u64> {
         self.hosts.iter().map(|host| of(host)).sum()
     }
-}
-
-pub(super) fn known<'a>(cluster: &'a Cluster, host: &str) -> Result<&'a Host> {
-    cluster.hosts.iter().find(|known| known.name == host).with_context(|| format!("there is no host {host}"))
 }
 
 /// The IDs of processes, for a message.

@@ -1,6 +1,6 @@
 //! Faults of an application's pods. They act from outside, so an image needs no tools and a pod no privileges.
 
-use std::{fs, net::IpAddr};
+use std::net::IpAddr;
 
 use anyhow::{Context as _, Result};
 use apimachinery::view::{View as _, core::v1};
@@ -85,11 +85,15 @@ impl Pod {
 
     /// The IDs of those of these containers, or of all, that its status reports as running.
     pub(crate) fn running_ids(&self, containers: &[String]) -> Vec<String> {
+        let running = self.statuses(containers).filter(|it| it.state().running().present().is_some());
+        running.map(|it| it.container_id().to_owned()).collect()
+    }
+
+    /// The statuses of these containers, or of all if none is named. Init containers count too.
+    fn statuses<'a>(&'a self, containers: &'a [String]) -> impl Iterator<Item = v1::ContainerStatus<'a>> {
         let status = self.view().status();
         let all = status.container_statuses().iter().chain(status.init_container_statuses().iter());
-        let running = all.filter(|it| it.state().running().present().is_some());
-        let wanted = running.filter(|it| containers.is_empty() || containers.iter().any(|name| name == it.name()));
-        wanted.map(|it| it.container_id().to_owned()).collect()
+        all.filter(move |it| containers.is_empty() || containers.iter().any(|name| name == it.name()))
     }
 
     fn addresses(&self) -> impl Iterator<Item = IpAddr> {
@@ -107,13 +111,11 @@ impl Pod {
 
     /// The processes of these containers, or of all. Only the cgroups of this cluster are searched.
     pub(crate) fn processes(&self, cluster: &Cluster, containers: &[String]) -> Vec<Process> {
-        let (status, uid) = (self.view().status(), self.view().metadata().uid());
-        let all = status.container_statuses().iter().chain(status.init_container_statuses().iter());
-        let wanted = all.filter(|it| containers.is_empty() || containers.iter().any(|name| name == it.name()));
-        let ids = wanted.filter_map(|it| it.container_id().strip_prefix("kontiki://"));
+        let uid = self.uid();
+        let ids = self.statuses(containers).filter_map(|it| it.container_id().strip_prefix("kontiki://"));
         let groups = Vec::from_iter(ids.map(|id| format!("/pod{uid}/{id}")));
         let is_inside = |process: &Process| {
-            let own = fs::read_to_string(format!("/proc/{}/cgroup", process.pid())).unwrap_or_default();
+            let own = super::process::read(process, "cgroup").unwrap_or_default();
             groups.iter().any(|group| own.contains(group))
         };
         let host = cluster.workers().filter(|host| host.name == self.host());

@@ -1,7 +1,7 @@
 //! Power cuts of a host.
 
 use anyhow::{Result, ensure};
-use kontiki_access::cluster::Cluster;
+use kontiki_access::cluster::{Cluster, Host};
 use kontiki_local_cluster::{
     down::processes_on,
     power::{self, RunDir},
@@ -19,8 +19,7 @@ impl Fault {
 /// How a power cut is undone: the host gets its network, and then its server and agent start.
 pub(crate) fn boot(cluster: &Cluster, name: &str) -> Vec<Undo> {
     let hosts = cluster.hosts.iter().filter(|host| host.name == name);
-    let roles = hosts.flat_map(|host| [("server", host.master), ("agent", host.worker)]).filter(|(_, has)| *has);
-    let starts = roles.map(|(role, _)| Undo::Start(name.to_owned(), role.to_owned()));
+    let starts = hosts.flat_map(Host::roles).map(|role| Undo::Start(name.to_owned(), role.to_owned()));
     std::iter::once(Undo::PowerOn(name.to_owned())).chain(starts).collect()
 }
 

@@ -1,6 +1,6 @@
 //! Process faults: kill, graceful shutdown and pause.
 
-use std::{path::Path, time::Duration};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use kontiki_access::cluster::Cluster;
@@ -50,16 +50,21 @@ fn obeyed(process: &Process, signal: Signal) -> bool {
 
 /// Whether it stands still by SIGSTOP (proc(5), `stat`, field 3).
 pub(crate) fn is_stopped(process: &Process) -> bool {
-    let path = Path::new("/proc").join(process.pid().to_string()).join("stat");
-    let stat = std::fs::read_to_string(path).unwrap_or_default();
+    let stat = read(process, "stat").unwrap_or_default();
     stat.rsplit_once(')').is_some_and(|(_, fields)| fields.trim_start().starts_with('T'))
 }
 
 /// The resident memory that no file backs, which the kernel cannot take back (proc(5), `RssAnon`).
 pub(crate) fn anonymous_bytes(process: &Process) -> Option<u64> {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", process.pid())).ok()?;
+    let status = read(process, "status").ok()?;
     let amount = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
     Some(amount.trim().strip_suffix(" kB")?.parse::<u64>().ok()? << 10)
+}
+
+/// The text of a file in the directory that /proc has for the process.
+pub(crate) fn read(process: &Process, file: &str) -> Result<String> {
+    let path = format!("/proc/{}/{file}", process.pid());
+    std::fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))
 }
 
 #[cfg(test)]

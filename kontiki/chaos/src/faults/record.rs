@@ -135,7 +135,7 @@ fn start_if_ended(cluster: &Cluster, name: &str, role: &str) -> Result<Option<Ch
     if Process::load(&cluster.process_file(name, role)).is_some_and(|process| process.is_alive()) {
         return Ok(None);
     }
-    start::again(cluster, super::injection::known(cluster, name)?, role).map(Some)
+    start::again(cluster, cluster.host(name)?, role).map(Some)
 }
 
 /// Ends a process and waits until it has.

@@ -62,12 +62,10 @@ impl Upgrade<'_> {
     /// `started`, also where it fails.
     pub(crate) async fn run(&self, hosts: &[String], started: &mut Vec<Child>) -> Result<String> {
         for name in hosts {
-            let host = super::injection::known(self.cluster, name)?;
-            for (role, has) in [("server", host.master), ("agent", host.worker)] {
-                if has {
-                    let upgraded = self.upgrade(host, role, started).await;
-                    upgraded.with_context(|| format!("{role} on {name} is not upgraded"))?;
-                }
+            let host = self.cluster.host(name)?;
+            for role in host.roles() {
+                let upgraded = self.upgrade(host, role, started).await;
+                upgraded.with_context(|| format!("{role} on {name} is not upgraded"))?;
             }
         }
         Ok(format!("{} run {}", hosts.join(", "), self.program.display()))
@@ -93,7 +91,7 @@ impl Upgrade<'_> {
 
     /// Waits until a server follows a leader, or an agent has renewed its node's lease.
     async fn works_again(&self, host: &Host, role: &str, process: &Process, before: &Before) -> Result<()> {
-        let masters: Vec<String> = self.cluster.masters().map(|host| host.name.clone()).collect();
+        let masters = self.cluster.master_names();
         let deadline = Instant::now() + TIMEOUT;
         loop {
             ensure!(process.is_alive(), "it has exited: its log says why");

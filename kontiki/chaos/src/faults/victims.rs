@@ -16,11 +16,11 @@ pub(crate) fn victims(
     taken: &BTreeSet<String>,
 ) -> Option<Vec<String>> {
     let names = |hosts: Vec<&Host>| hosts.into_iter().map(|host| host.name.clone()).collect();
-    let masters: Vec<String> = names(cluster.masters().collect());
+    let masters = cluster.master_names();
     let followers: Vec<String> = masters.iter().filter(|name| Some(name.as_str()) != leader).cloned().collect();
     let one = |mut among: Vec<String>| {
         among.retain(|name| !taken.contains(name));
-        let picked = usize::try_from(pick % among.len().max(1) as u64).unwrap_or(0);
+        let picked = super::picked(pick, among.len());
         among.into_iter().nth(picked).into_iter().collect::<Vec<_>>()
     };
     let victims = match target {

@@ -53,7 +53,7 @@ fn section(title: &str, table: &[Vec<String>]) -> String {
         format!("<tr>{cells}</tr>\n")
     };
     let rows: String = rows.iter().map(|cells| row("td", cells)).collect();
-    format!("<h2>{title}</h2>\n<div class=\"scroll\"><table>\n{}{rows}</table></div>\n", row("th", heads))
+    titled_table(title, &format!("\n{}{rows}", row("th", heads)))
 }
 
 fn header(report: &Report<'_>) -> String {
@@ -93,7 +93,7 @@ fn checks(report: &Report<'_>) -> String {
     };
 
     let rows = String::from_iter(checks::judge(report.evidence).iter().map(row));
-    if rows.is_empty() { rows } else { format!("<h2>Checks</h2>\n<div class=\"scroll\"><table>{rows}</table></div>\n") }
+    if rows.is_empty() { rows } else { titled_table("Checks", &rows) }
 }
 
 fn cards(report: &Report<'_>) -> String {
@@ -166,9 +166,7 @@ fn promises(report: &Report<'_>) -> String {
         format!("<tr><td>{mark}</td><td>{}</td><td{class}>{}</td></tr>\n", escape(finding.promise), escape(detail))
     };
     let rows: String = report.findings.iter().map(row).collect();
-    format!(
-        "<h2>Promises</h2>\n<div class=\"scroll\"><table><tr><th></th><th>promise</th><th>what was seen</th></tr>\n{rows}</table></div>\n"
-    )
+    titled_table("Promises", &format!("<tr><th></th><th>promise</th><th>what was seen</th></tr>\n{rows}"))
 }
 
 fn schedule(report: &Report<'_>) -> String {
@@ -206,9 +204,12 @@ fn schedule(report: &Report<'_>) -> String {
         )
     };
     let rows: String = evidence.injected.iter().map(row).collect();
-    format!(
-        "<h2>Faults</h2>\n<div class=\"scroll\"><table><tr><th class=\"n\">at</th><th>fault</th><th>of</th><th class=\"n\">lasted</th>\
-         <th>what shows that it took effect</th><th>leader</th>{heads}<th class=\"n\">whole after</th></tr>\n{rows}</table></div>\n"
+    titled_table(
+        "Faults",
+        &format!(
+            "<tr><th class=\"n\">at</th><th>fault</th><th>of</th><th class=\"n\">lasted</th>\
+         <th>what shows that it took effect</th><th>leader</th>{heads}<th class=\"n\">whole after</th></tr>\n{rows}"
+        ),
     )
 }
 
@@ -228,8 +229,9 @@ fn kinds(report: &Report<'_>) -> String {
         format!("<tr><td>{}</td><td class=\"n\">{}</td>{cells}</tr>\n", escape(&kind.name), kind.times)
     };
     let rows: String = gaps::by_kind(report.evidence).iter().map(row).collect();
-    format!(
-        "<h2>Write gaps by kind of fault</h2>\n<div class=\"scroll\"><table><tr><th>fault</th><th class=\"n\">times</th>{heads}</tr>\n{rows}</table></div>\n"
+    titled_table(
+        "Write gaps by kind of fault",
+        &format!("<tr><th>fault</th><th class=\"n\">times</th>{heads}</tr>\n{rows}"),
     )
 }
 
@@ -239,6 +241,10 @@ fn repeat(report: &Report<'_>) -> String {
          Who leads at that moment is up to the cluster.</p>\n<pre>{}</pre>\n",
         escape(report.repeat),
     )
+}
+
+fn titled_table(title: &str, rows: &str) -> String {
+    format!("<h2>{title}</h2>\n<div class=\"scroll\"><table>{rows}</table></div>\n")
 }
 
 #[cfg(test)]

@@ -207,7 +207,7 @@ impl<'a> Driver<'a> {
         let user = cut.map(|_| User::start(self.session, self.cluster, self.done.lock().injected.len()));
         let proof = self.observe(&mut injection, began, (&leader, term), lasts).await;
         let proof = proof.map_err(|why| format!("{why:#}"));
-        let now_leads = self.observer.leader().map(|(leader, _)| leader);
+        let now_leads = self.observer.leader_name();
         self.keep(injection.heal(self.cluster)?);
         self.done.lock().taken.retain(|host| !hosts.contains(host));
         let (healed, leaders) = (Instant::now(), (leader, now_leads));
@@ -389,10 +389,10 @@ impl<'a> Driver<'a> {
 
     /// When all masters follow one leader and are ready, and all processes run; none when that takes too long.
     async fn recovered(&self) -> Option<Instant> {
-        let masters: Vec<String> = self.cluster.masters().map(|host| host.name.clone()).collect();
-        let all: usize = self.cluster.hosts.iter().map(|h| usize::from(h.master) + usize::from(h.worker)).sum();
+        let masters = self.cluster.master_names();
+
         let whole = async {
-            while self.observer.problem(&masters).is_some() || self.cluster.running().len() < all {
+            while self.observer.problem(&masters).is_some() || !self.cluster.runs_fully() {
                 sleep(PAUSE).await;
             }
             for master in self.cluster.masters() {

@@ -14,9 +14,10 @@ use tokio::time::Instant;
 use super::{
     driver::{Driver, begun},
     plan::Plan,
-    preflight::{self, until},
+    preflight::{self, PAUSE},
 };
 use crate::{
+    api::retry,
     args::{SingleArgs, VictimArgs},
     clients::session::Session,
     faults::{
@@ -69,7 +70,7 @@ pub(crate) async fn inject(
     // A worker can be hit at once while no master runs.
     let is_worker = cluster.hosts.iter().any(|host| host.name == args.victim && !host.master);
     let leader =
-        if is_worker { None } else { until(TIMEOUT, async || observer.leader().context(NO_LEADER)).await.ok() };
+        if is_worker { None } else { retry(TIMEOUT, PAUSE, async || observer.leader().context(NO_LEADER)).await.ok() };
     let name = host_name(&cluster, &args.victim, leader.as_ref().map(|(leader, _)| leader.as_str()))?;
     let mut injection = Injection::prepare(&cluster, step.fault, vec![name.clone()], Duration::ZERO, 0).await?;
     injection.run_dir = power::run_dir(keep_run_dir);
@@ -88,7 +89,7 @@ pub(crate) async fn inject(
         say(&format!("{name} {what}; it led term {term}."));
         let began = Instant::now();
         let successor = || observer.leader().filter(|(other, now)| *other != name && *now > term);
-        say(&match until(TIMEOUT, async || successor().context(NO_LEADER)).await {
+        say(&match retry(TIMEOUT, PAUSE, async || successor().context(NO_LEADER)).await {
             Ok((other, term)) => format!("{other} leads term {term} after {:.2} s.", began.elapsed().as_secs_f64()),
             Err(_) => format!("No other master leads after {} s.", TIMEOUT.as_secs()),
         });

@@ -4,9 +4,9 @@ use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use kontiki_access::{cluster::Cluster, objects};
-use tokio::time::{Instant, sleep};
 
 use crate::{
+    api::retry,
     clients::probes::{Prober, Sample},
     faults::{Fault, record},
     observer::Observer,
@@ -16,7 +16,7 @@ use crate::{
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a probe may take to succeed once.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
-const PAUSE: Duration = Duration::from_millis(10);
+pub(super) const PAUSE: Duration = Duration::from_millis(10);
 pub(super) const BUSY: &str = "another `kontiki chaos` is running on this cluster: wait until it finishes";
 
 /// The programs that these faults need are there.
@@ -46,7 +46,7 @@ pub(crate) fn take(cluster: &Cluster, say: &mut dyn FnMut(&str)) -> Result<recor
 /// Every process runs, all masters follow one leader, all nodes are Ready.
 pub(crate) async fn healthy(cluster: &Cluster, observer: &Observer, kube: &kube::Client) -> Result<()> {
     let why = match processes(cluster) {
-        Ok(()) => until(TIMEOUT, async || serves(cluster, observer, kube).await).await,
+        Ok(()) => retry(TIMEOUT, PAUSE, async || serves(cluster, observer, kube).await).await,
         // What has ended does not come back by itself.
         Err(why) => Err(why),
     };
@@ -59,17 +59,16 @@ pub(crate) async fn healthy(cluster: &Cluster, observer: &Observer, kube: &kube:
 fn processes(cluster: &Cluster) -> Result<()> {
     let running = cluster.running();
     for host in &cluster.hosts {
-        for (role, wanted) in [("server", host.master), ("agent", host.worker)] {
+        for role in host.roles() {
             let runs = running.iter().any(|(name, has, _)| *name == host.name && *has == role);
-            ensure!(runs || !wanted, "{role} on {} does not run", host.name);
+            ensure!(runs, "{role} on {} does not run", host.name);
         }
     }
     Ok(())
 }
 
 async fn serves(cluster: &Cluster, observer: &Observer, kube: &kube::Client) -> Result<()> {
-    let masters: Vec<String> = cluster.masters().map(|host| host.name.clone()).collect();
-    if let Some(problem) = observer.problem(&masters) {
+    if let Some(problem) = observer.problem(&cluster.master_names()) {
         bail!("{problem}");
     }
     let ready = objects::nodes(kube).await?;
@@ -85,7 +84,7 @@ pub(crate) async fn failing_probe(probers: &[Prober]) -> Option<(String, Sample)
     for prober in probers {
         let began = std::time::Instant::now();
         let patience = PROBE_TIMEOUT.max(prober.probe.outage_allowed().unwrap_or_default());
-        if let Err(why) = until(patience, async || last_look(prober)).await {
+        if let Err(why) = retry(patience, PAUSE, async || last_look(prober)).await {
             let failure = Some(format!("it fails before any fault, so nothing was injected: {why:#}"));
             return Some((prober.probe.name.clone(), Sample { began, took: began.elapsed(), failure }));
         }
@@ -100,16 +99,6 @@ fn last_look(prober: &Prober) -> Result<()> {
     sample.failure.map_or(Ok(()), |why| Err(anyhow::anyhow!(why)))
 }
 
-pub(super) async fn until<T>(limit: Duration, mut look: impl AsyncFnMut() -> Result<T>) -> Result<T> {
-    let deadline = Instant::now() + limit;
-    loop {
-        match look().await {
-            Err(_) if Instant::now() < deadline => sleep(PAUSE).await,
-            outcome => return outcome,
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -122,7 +111,7 @@ mod tests {
         let file = dir.path().join("up");
         let probe = Probe::parse(&format!("up=test -e {}", file.display())).unwrap();
         let prober = Prober::start(probe, &cluster).unwrap();
-        until(PROBE_TIMEOUT, async || prober.last().map(drop).context("it has not looked yet")).await.unwrap();
+        retry(PROBE_TIMEOUT, PAUSE, async || prober.last().map(drop).context("it has not looked yet")).await.unwrap();
         assert!(last_look(&prober).is_err());
         std::fs::write(&file, "").unwrap();
         assert!(failing_probe(std::slice::from_ref(&prober)).await.is_none());

@@ -4,14 +4,10 @@ use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Context as _, Result, bail};
 use apimachinery::view::{Unstructured, View as _, apps::v1};
-use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
+use serde_json::Value;
 
 use super::Pod;
-use crate::{
-    api::until,
-    api::{get, patch},
-};
+use crate::api::{get, patch, restart_patch, retry, until};
 
 /// How long a rollout or a drain may take.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(300);
@@ -28,8 +24,7 @@ pub(super) async fn begin(kube: &kube::Client, victims: &[Pod]) -> Result<Vec<St
         anyhow::ensure!(!v1::Deployment::of(&workload).spec().paused(), "{} is paused: resume it first", short(path));
     }
 
-    let annotations = json!({"kubectl.kubernetes.io/restartedAt": jiff::Timestamp::now().to_string()});
-    let restart = json!({"spec": {"template": {"metadata": {"annotations": annotations}}}});
+    let restart = restart_patch();
     for path in &paths {
         until(async || patch(kube, path, &restart).await)
             .await
@@ -39,22 +34,18 @@ pub(super) async fn begin(kube: &kube::Client, victims: &[Pod]) -> Result<Vec<St
 }
 
 async fn workload_of(kube: &kube::Client, pod: &Pod) -> Result<String> {
-    let path =
-        |resource, name| format!("/apis/apps/v1/namespaces/{}/{resource}/{name}", pod.view().metadata().namespace());
+    let path = |resource: &str, name: &str| {
+        format!("/apis/apps/v1/namespaces/{}/{resource}/{name}", pod.view().metadata().namespace())
+    };
     let workload = match pod.controller() {
         Some(("StatefulSet", name)) => Some(path("statefulsets", name)),
         Some(("DaemonSet", name)) => Some(path("daemonsets", name)),
         Some(("ReplicaSet", name)) => {
             let replica_set = until(async || get(kube, &path("replicasets", name)).await).await?;
             let owners = Unstructured::of(&replica_set).metadata().owner_references();
-            return match owners.iter().find(|owner| owner.kind() == "Deployment") {
-                Some(owner) => Ok(format!(
-                    "/apis/apps/v1/namespaces/{}/deployments/{}",
-                    pod.view().metadata().namespace(),
-                    owner.name()
-                )),
-                None => bail!("{} has no Deployment: use pod-kill", pod.name()),
-            };
+            let owner = owners.iter().find(|owner| owner.kind() == "Deployment");
+            let owner = owner.with_context(|| format!("{} has no Deployment: use pod-kill", pod.name()))?;
+            Some(path("deployments", owner.name()))
         }
         _ => None,
     };
@@ -63,13 +54,9 @@ async fn workload_of(kube: &kube::Client, pod: &Pod) -> Result<String> {
 
 /// Waits until the rollouts have finished, and every victim is gone.
 pub(super) async fn finish(kube: &kube::Client, workloads: &[String], victims: &[Pod]) -> Result<String> {
-    let deadline = Instant::now() + TIMEOUT;
-    while let Err(why) = has_finished(kube, workloads, victims).await {
-        if Instant::now() > deadline {
-            return Err(why.context(format!("the restart did not finish within {} s", TIMEOUT.as_secs())));
-        }
-        sleep(PAUSE).await;
-    }
+    let finished = retry(TIMEOUT, PAUSE, async || has_finished(kube, workloads, victims).await).await;
+    finished.with_context(|| format!("the restart did not finish within {} s", TIMEOUT.as_secs()))?;
+
     Ok(format!("all pods of {} were replaced", Vec::from_iter(workloads.iter().map(|path| short(path))).join(", ")))
 }
 

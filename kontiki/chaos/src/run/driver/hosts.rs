@@ -85,7 +85,7 @@ impl Driver<'_> {
         undo: &[Undo],
         proofs: Result<Vec<String>>,
     ) -> Result<Injected> {
-        let leaders = (leader, self.observer.leader().map(|(leader, _)| leader));
+        let leaders = (leader, self.observer.leader_name());
         record::heal_one(self.cluster, undo)?;
         self.done.lock().taken.retain(|host| !hosts.contains(host));
 

@@ -88,7 +88,7 @@ impl Driver<'_> {
                 applications.holder(Way::Ingress)
             }
             Second::Dns => {
-                let at = usize::try_from(pick % self.cluster.workers().count().max(1) as u64)?;
+                let at = crate::faults::picked(pick, self.cluster.workers().count());
                 Ok(self.cluster.workers().nth(at).context("there is no worker")?.name.clone())
             }
             Second::AgentKill => applications.holder(Way::LoadBalancer),

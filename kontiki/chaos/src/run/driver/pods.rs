@@ -31,7 +31,7 @@ impl Driver<'_> {
         };
         let (peers, names, began) =
             (peers.context("peers")?, Vec::from_iter(victims.iter().map(Pod::name)), Instant::now());
-        let leader = || self.observer.leader().map(|(leader, _)| leader);
+        let leader = || self.observer.leader_name();
         let before = leader().unwrap_or_else(|| "nobody".into());
         let mut injection =
             PodInjection::inject((self.cluster, &self.session.kube), (step, kind), victims, &peers).await?;

@@ -8,8 +8,11 @@ use anyhow::{Result, ensure};
 use apimachinery::view::{UnstructuredList, View as _, apps::v1};
 use tokio::time::timeout;
 
-use super::{Driver, RECOVERY_TIMEOUT, Say};
-use crate::{api::get, faults::pods::Pod, run::preflight::until};
+use super::{Driver, PAUSE, RECOVERY_TIMEOUT, Say};
+use crate::{
+    api::{get, retry},
+    faults::pods::Pod,
+};
 
 /// Without a quorum, a master may not respond.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -53,7 +56,7 @@ impl Driver<'_> {
             }
             Ok(())
         };
-        let Some(Err(why)) = self.stop.run_until_cancelled(until(RECOVERY_TIMEOUT, are_current)).await else {
+        let Some(Err(why)) = self.stop.run_until_cancelled(retry(RECOVERY_TIMEOUT, PAUSE, are_current)).await else {
             return true;
         };
         say.borrow_mut()(&format!("          {why:#}"));
