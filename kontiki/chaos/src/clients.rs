@@ -2,6 +2,7 @@
 
 pub(crate) mod applications;
 pub(crate) mod job;
+mod manifests;
 pub(crate) mod pods;
 pub(crate) mod probes;
 pub(crate) mod registers;

@@ -44,7 +44,7 @@ use self::{
 };
 use super::{
     session::{NAMESPACE, Session},
-    traffic::{collection, read, until},
+    traffic::until,
 };
 use crate::faults::link;
 
@@ -102,7 +102,7 @@ impl Applications {
     pub(crate) async fn start(session: &Session, cluster: &Cluster) -> Result<Self> {
         let first = cluster.workers().next().context("there is no worker")?;
         for (plural, object) in manifests::all(&session.place.namespace, cluster.workers().count(), &first.name) {
-            session.ask(Method::POST, &collection(session, plural), object.to_string()).await?;
+            session.create(plural, &object).await?;
         }
         let addresses = Addresses {
             ingress: address(session, "ingresses", Role::Web).await?,
@@ -228,7 +228,7 @@ impl Applications {
 
     /// Waits until every agent follows the API again, all pods are ready, and the clients are served steadily after `since`.
     pub(crate) async fn settle(&self, session: &Session, since: Instant) -> Result<()> {
-        let (pods, round) = (collection(session, "pods"), jiff::Timestamp::now().as_millisecond());
+        let (pods, round) = (session.collection("pods"), jiff::Timestamp::now().as_millisecond());
         let markers =
             || self.cluster.workers().map(|host| (format!("{PREFIX}marker-{round}-{}", host.name), &host.name));
         for (name, worker) in markers() {
@@ -237,11 +237,11 @@ impl Applications {
         for (name, worker) in markers() {
             let path = format!("{pods}/{name}");
             until(async || {
-                let has_run = Pod::of(&read(session, &path).await?).status().phase() == "Succeeded";
+                let has_run = Pod::of(&session.read(&path).await?).status().phase() == "Succeeded";
                 has_run.then_some(()).with_context(|| format!("the agent of {worker} starts no new pod"))
             })
             .await?;
-            session.ask(Method::DELETE, &path, String::new()).await?;
+            session.delete(&path).await?;
         }
         until(async || self.are_ready(session).await.and_then(|()| self.are_steady(since))).await
     }
@@ -253,7 +253,7 @@ impl Applications {
             if pod.status().container_statuses().first().is_none_or(|container| container.restart_count() != 0) {
                 self.census.hit(role, pod.spec().node_name());
                 let path = format!("/api/v1/namespaces/{}/pods/{}", pod.metadata().namespace(), pod.metadata().name());
-                session.ask(Method::DELETE, &path, String::new()).await?;
+                session.delete(&path).await?;
                 until(async || self.are_ready(session).await).await?;
                 let since = Instant::now();
                 until(async || self.are_steady(since)).await?;
@@ -265,17 +265,17 @@ impl Applications {
     /// Deletes the singleton's pod by force, as an operator does whose `worker` is off, and gives the worker of its successor.
     pub(crate) async fn replace_singleton(&self, session: &Session, worker: &str) -> Result<String> {
         let name = Role::Singleton.name();
-        let set = format!("{}/{name}", collection(session, "statefulsets"));
+        let set = format!("{}/{name}", session.collection("statefulsets"));
         session.ask(Method::PATCH, &set, manifests::away_from(worker).to_string()).await?;
         until(async || {
-            let set = read(session, &set).await?;
+            let set = session.read(&set).await?;
             let set = StatefulSet::of(&set);
             let is_seen = set.status().observed_generation() == set.metadata().generation();
             is_seen.then_some(()).with_context(|| format!("the change of {name} is not observed"))
         })
         .await?;
-        let pod = format!("{}/{name}-0?gracePeriodSeconds=0", collection(session, "pods"));
-        session.ask(Method::DELETE, &pod, String::new()).await?;
+        let pod = format!("{}/{name}-0?gracePeriodSeconds=0", session.collection("pods"));
+        session.delete(&pod).await?;
         let elsewhere = || self.hosts_of(Role::Singleton).into_iter().find(|host| host != worker);
         until(async || elsewhere().with_context(|| format!("{name}-0 is not replaced"))).await
     }
@@ -317,14 +317,14 @@ async fn pods(session: &Session, role: Role) -> Result<Vec<Value>> {
     let (namespace, label) =
         if role == Role::Proxy { ("kube-system", "kontiki.io%2Fproxy") } else { (&*session.place.namespace, LABEL) };
     let path = format!("/api/v1/namespaces/{namespace}/pods?labelSelector={label}%3D{}", role.name());
-    Ok(UnstructuredList::of(&read(session, &path).await?).items().iter().map(|pod| pod.to_json()).collect())
+    Ok(UnstructuredList::of(&session.read(&path).await?).items().iter().map(|pod| pod.to_json()).collect())
 }
 
 /// The IPv4 address of a Service or an Ingress, once it has one.
 async fn address(session: &Session, plural: &str, role: Role) -> Result<IpAddr> {
-    let path = format!("{}/{}", collection(session, plural), role.name());
+    let path = format!("{}/{}", session.collection(plural), role.name());
     until(async || {
-        let object = read(session, &path).await?;
+        let object = session.read(&path).await?;
         let status = Service::like(&object).status();
         let address = status.load_balancer().ingress().iter().find_map(|entry| entry.ip().parse::<Ipv4Addr>().ok());
         address.map(IpAddr::from).with_context(|| format!("{path} has no address: {}", status.to_json()))

@@ -8,7 +8,7 @@ use http::Method;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::{session::Session, traffic};
+use super::{manifests, session::Session};
 
 const NAME: &str = "rollout";
 const REPLICAS: usize = 2;
@@ -17,7 +17,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// Creates the Deployment unless it exists, and waits for its pods.
 pub(crate) async fn prepare(session: &Session) -> Result<()> {
-    session.ask(Method::POST, &collection(session), deployment(NAME, REPLICAS).to_string()).await?;
+    session.create("deployments", &deployment(NAME, REPLICAS)).await?;
     finished(session, Instant::now()).await.map(drop)
 }
 
@@ -25,14 +25,15 @@ pub(crate) async fn prepare(session: &Session) -> Result<()> {
 pub(crate) async fn restart(session: &Session) -> Result<Duration> {
     let began = Instant::now();
     let patch = crate::api::restart_patch();
-    let (status, _) = session.ask(Method::PATCH, &format!("{}/{NAME}", collection(session)), patch.to_string()).await?;
+    let (status, _) =
+        session.ask(Method::PATCH, &format!("{}/{NAME}", session.collection("deployments")), patch.to_string()).await?;
     ensure!(status.is_success(), "its change was refused with {status}");
     finished(session, began).await
 }
 
 async fn finished(session: &Session, began: Instant) -> Result<Duration> {
     loop {
-        let deployment = traffic::read(session, &format!("{}/{NAME}", collection(session))).await?;
+        let deployment = session.read(&format!("{}/{NAME}", session.collection("deployments"))).await?;
         let deployment = Deployment::of(&deployment);
         let status = deployment.status();
         let counts = [status.replicas(), status.updated_replicas(), status.available_replicas()];
@@ -48,23 +49,11 @@ async fn finished(session: &Session, began: Instant) -> Result<Duration> {
     }
 }
 
-fn collection(session: &Session) -> String {
-    traffic::collection(session, "deployments")
-}
-
 /// A Deployment of the demo image.
 pub(super) fn deployment(name: &str, replicas: usize) -> Value {
-    let labels = json!({ "kontiki-chaos": name });
     let pod = json!({
         "terminationGracePeriodSeconds": 0,
         "containers": [{ "name": "demo", "image": "kontiki.io/demo:1" }],
     });
-    json!({
-        "metadata": { "name": name },
-        "spec": {
-            "replicas": replicas,
-            "selector": { "matchLabels": labels },
-            "template": { "metadata": { "labels": labels }, "spec": pod },
-        },
-    })
+    manifests::deployment(name, replicas, &pod)
 }

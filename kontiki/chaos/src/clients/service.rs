@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use apimachinery::view::{View as _, apps::v1::Deployment, core::v1};
-use http::Method;
 use kontiki_access::cluster::Cluster;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::{
+    manifests,
     probes::{Probe, Probed, Prober},
     session::Session,
 };
@@ -64,19 +64,14 @@ impl Service {
 
 /// The address of the Service, once all its pods are ready.
 async fn make(session: &Session, replicas: usize) -> Result<String> {
-    let namespace = &session.place.namespace;
-    let deployments = format!("/apis/apps/v1/namespaces/{namespace}/deployments");
-    session.ask(Method::POST, &deployments, deployment(replicas).to_string()).await?;
-    let services = format!("/api/v1/namespaces/{namespace}/services");
-    session.ask(Method::POST, &services, service(NAME).to_string()).await?;
+    session.create("deployments", &deployment(replicas)).await?;
+    session.create("services", &service(NAME)).await?;
+    let path = |plural| format!("{}/{NAME}", session.collection(plural));
     // Read back: the answer to a repeated request would be that it is there.
-    let (_, found) = session.ask(Method::GET, &format!("{services}/{NAME}"), String::new()).await?;
-    let address = address(&serde_json::from_slice(&found)?)?;
+    let address = address(&session.read(&path("services")).await?)?;
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        let (_, answer) = session.ask(Method::GET, &format!("{deployments}/{NAME}"), String::new()).await?;
-        let answer: Value = serde_json::from_slice(&answer)?;
-        let ready = Deployment::of(&answer).status().ready_replicas();
+        let ready = Deployment::of(&session.read(&path("deployments")).await?).status().ready_replicas();
         if ready == i64::try_from(replicas)? {
             return Ok(address);
         }
@@ -91,30 +86,21 @@ async fn make(session: &Session, replicas: usize) -> Result<String> {
 
 fn deployment(replicas: usize) -> Value {
     let labels = json!({ "kontiki-chaos": NAME });
-    json!({
-        "apiVersion": "apps/v1", "kind": "Deployment", "metadata": { "name": NAME },
-        "spec": {
-            "replicas": replicas,
-            "selector": { "matchLabels": labels },
-            "template": {
-                "metadata": { "labels": labels },
-                "spec": {
-                    // The end of the run does not wait for them.
-                    "terminationGracePeriodSeconds": 0,
-                    // The loss of one worker must leave a pod.
-                    "topologySpreadConstraints": [{
-                        "maxSkew": 1, "topologyKey": "kubernetes.io/hostname", "whenUnsatisfiable": "ScheduleAnyway",
-                        "labelSelector": { "matchLabels": labels },
-                    }],
-                    "containers": [{
-                        "name": "demo", "image": "kontiki.io/demo:1", "resources": { "requests": { "cpu": "50m" } },
-                        "env": [{ "name": POD_VARIABLE, "value": NAME }],
-                        "readinessProbe": { "httpGet": { "path": "/", "port": POD_PORT }, "periodSeconds": 1 },
-                    }],
-                },
-            },
-        },
-    })
+    let pod = json!({
+        // The end of the run does not wait for them.
+        "terminationGracePeriodSeconds": 0,
+        // The loss of one worker must leave a pod.
+        "topologySpreadConstraints": [{
+            "maxSkew": 1, "topologyKey": "kubernetes.io/hostname", "whenUnsatisfiable": "ScheduleAnyway",
+            "labelSelector": { "matchLabels": labels },
+        }],
+        "containers": [{
+            "name": "demo", "image": "kontiki.io/demo:1", "resources": { "requests": { "cpu": "50m" } },
+            "env": [{ "name": POD_VARIABLE, "value": NAME }],
+            "readinessProbe": { "httpGet": { "path": "/", "port": POD_PORT }, "periodSeconds": 1 },
+        }],
+    });
+    manifests::deployment(NAME, replicas, &pod)
 }
 
 /// Where clients connect to a Service that [`service`] described.
@@ -126,8 +112,6 @@ pub(super) fn address(service: &Value) -> Result<String> {
 
 /// A Service of this name for the run's pods.
 pub(super) fn service(name: &str) -> Value {
-    json!({
-        "apiVersion": "v1", "kind": "Service", "metadata": { "name": name },
-        "spec": { "selector": { "kontiki-chaos": NAME }, "ports": [{ "port": PORT, "targetPort": POD_PORT }] },
-    })
+    let spec = json!({ "selector": { "kontiki-chaos": NAME }, "ports": [{ "port": PORT, "targetPort": POD_PORT }] });
+    manifests::service(name, &spec)
 }

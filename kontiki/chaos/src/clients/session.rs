@@ -21,6 +21,7 @@ use proto::etcdserverpb::{
     maintenance_client::MaintenanceClient,
 };
 use serde::Deserialize;
+use serde_json::Value;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -81,7 +82,7 @@ impl Session {
                 patience: WRITE_TIMEOUT,
             },
             addresses: addresses.iter().map(|address| (*address, 6443).into()).collect(),
-            names: cluster.masters().map(|host| host.name.clone()).collect(),
+            names: cluster.master_names(),
             kubeconfig,
             _stop_probing: stop.drop_guard(),
         })
@@ -116,7 +117,7 @@ impl Session {
         let put = PutRequest { key: format!("{}end", self.place.prefix).into(), ..PutRequest::default() };
         let answer = self.any_master(async |mut client| Ok(client.put(put.clone()).await?.into_inner())).await?;
         let key = answer.header.context("a response without a header")?.revision;
-        let path = format!("/api/v1/namespaces/{}/configmaps", self.place.namespace);
+        let path = self.collection("configmaps");
         let body = r#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"end"}}"#;
         let (status, answer) = self.ask(Method::POST, &path, body.to_owned()).await?;
         let object = if status == 409 {
@@ -194,7 +195,7 @@ impl Session {
             let path = format!("/api/v1/namespaces/{namespace}");
             // All objects at once: the namespace's own end would take them one by one.
             self.delete_all(&format!("{path}/configmaps")).await?;
-            self.ask(Method::DELETE, &path, String::new()).await?;
+            self.delete(&path).await?;
         }
         // The next run is not to take pods that are on their way out for pods that run.
         until(async || match self.namespaces().await?.first() {
@@ -207,8 +208,8 @@ impl Session {
     /// Deletes a collection. That of a long run may take longer than one request's timeout, so this goes on while it shrinks.
     async fn delete_all(&self, collection: &str) -> Result<()> {
         let mut before = usize::MAX;
-        while let Err(error) = self.ask(Method::DELETE, collection, String::new()).await {
-            let (_, list) = self.ask(Method::GET, collection, String::new()).await?;
+        while let Err(error) = self.delete(collection).await {
+            let (_, list) = self.get(collection).await?;
             let left = serde_json::from_slice::<List>(&list)?.items.len();
             if left >= before {
                 return Err(error.context(format!("cannot delete {collection}")));
@@ -220,7 +221,7 @@ impl Session {
 
     /// The namespaces of this run and of killed ones.
     async fn namespaces(&self) -> Result<Vec<String>> {
-        let (_, namespaces) = self.ask(Method::GET, "/api/v1/namespaces", String::new()).await?;
+        let (_, namespaces) = self.get("/api/v1/namespaces").await?;
         let namespaces: List = serde_json::from_slice(&namespaces)?;
         let names = namespaces.items.into_iter().map(|item| item.metadata.name);
         Ok(names.filter(|name| name.starts_with(NAMESPACE)).collect())
@@ -242,8 +243,8 @@ impl Session {
     }
 
     async fn list_objects(&self) -> Result<List> {
-        let path = format!("/api/v1/namespaces/{}/configmaps", self.place.namespace);
-        let (_, list) = self.ask(Method::GET, &path, String::new()).await?;
+        let path = self.collection("configmaps");
+        let (_, list) = self.get(&path).await?;
         serde_json::from_slice(&list).context("the response is not a list")
     }
 
@@ -273,6 +274,34 @@ impl Session {
         })
         .await
     }
+
+    pub(crate) async fn get(&self, path: &str) -> Result<(StatusCode, Bytes)> {
+        self.ask(Method::GET, path, String::new()).await
+    }
+
+    pub(super) async fn delete(&self, path: &str) -> Result<(StatusCode, Bytes)> {
+        self.ask(Method::DELETE, path, String::new()).await
+    }
+
+    /// The object or list at `path`, or the Status that reports it missing.
+    pub(super) async fn read(&self, path: &str) -> Result<Value> {
+        Ok(serde_json::from_slice(&self.get(path).await?.1)?)
+    }
+
+    /// Creates an object in the run's namespace, unless it exists.
+    pub(super) async fn create(&self, plural: &str, object: &Value) -> Result<()> {
+        self.ask(Method::POST, &self.collection(plural), object.to_string()).await.map(drop)
+    }
+
+    /// The path of a resource in the run's namespace.
+    pub(super) fn collection(&self, plural: &str) -> String {
+        let api = match plural {
+            "deployments" | "daemonsets" | "statefulsets" => "apis/apps/v1",
+            "ingresses" => "apis/networking.k8s.io/v1",
+            _ => "api/v1",
+        };
+        format!("/{api}/namespaces/{}/{plural}", self.place.namespace)
+    }
 }
 
 /// A list of which only names and versions are read.
@@ -283,7 +312,7 @@ struct List {
 }
 
 /// The first key after all that begin so.
-fn after(prefix: &str) -> Bytes {
+pub(super) fn after(prefix: &str) -> Bytes {
     let mut end = prefix.as_bytes().to_vec();
     if let Some(last) = end.last_mut() {
         *last += 1;

@@ -237,7 +237,7 @@ impl Tenant {
             return self.tally.lock().proof(self.load);
         }
         let path = format!("/api/v1/namespaces/{}/pods?limit=1", self.namespace);
-        let list: Value = serde_json::from_slice(&session.ask(Method::GET, &path, String::new()).await?.1)?;
+        let list = session.read(&path).await?;
         let more = UnstructuredList::of(&list).metadata().remaining_item_count();
         Ok(format!("{} pods were created", more.context("fewer than two pods were created")? + 1))
     }
@@ -253,8 +253,7 @@ impl Tenant {
         }
         let mut all = Vec::new();
         for (name, acknowledged) in newest {
-            let (status, body) =
-                session.ask(Method::GET, &format!("{}/{name}", self.collection()), String::new()).await?;
+            let (status, body) = session.get(&format!("{}/{name}", self.collection())).await?;
             let found = if status == 404 { None } else { Some(serde_json::from_slice::<Object>(&body)?.revision()?) };
             all.push(ReadBack { name, acknowledged, found });
         }

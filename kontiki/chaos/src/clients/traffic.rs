@@ -25,16 +25,17 @@ use serde_json::{Value, json};
 use tokio::{
     net::TcpStream,
     task::JoinSet,
-    time::{MissedTickBehavior, sleep, timeout},
+    time::{MissedTickBehavior, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
+    manifests,
     probes::{Probed, Sample},
     session::{NAMESPACE, Session},
 };
 use crate::{
-    api::Api,
+    api::{Api, retry},
     faults::{link, traffic::Entry},
 };
 
@@ -79,16 +80,16 @@ impl Traffic {
     /// Creates the objects in the run's namespace, and starts the load once it is served.
     pub(crate) async fn start(session: &Session, cluster: &Cluster) -> Result<Self> {
         let replicas = cluster.workers().count().clamp(2, 4);
-        session.ask(Method::POST, &collection(session, "deployments"), deployment(replicas).to_string()).await?;
+        session.create("deployments", &deployment(replicas)).await?;
         let mut objects = vec![(Entry::LoadBalancer, "services", service())];
         if !Settings::load(&cluster.dir)?.disables(Component::Ingress) {
-            objects.push((Entry::Ingress, "ingresses", ingress(&[HOST])));
+            objects.push((Entry::Ingress, "ingresses", manifests::ingress(NAME, 80, &[HOST])));
         }
         let mut loads = Vec::new();
         for (entry, plural, object) in objects {
-            session.ask(Method::POST, &collection(session, plural), object.to_string()).await?;
+            session.create(plural, &object).await?;
             let address = until(async || {
-                let object = read(session, &path(session, plural)).await?;
+                let object = session.read(&path(session, plural)).await?;
                 let status = Service::like(&object).status();
                 let address = status.load_balancer().ingress().first().unwrap_or_default().ip();
                 ensure!(!address.is_empty(), "the {} has no address: {}", entry.name(), status.to_json());
@@ -115,7 +116,7 @@ impl Traffic {
     pub(crate) async fn settle(&self, session: &Session, rebooted: &[String], cut: jiff::Timestamp) -> Result<()> {
         for namespace in [session.place.namespace.as_str(), "kube-system"] {
             until(async || {
-                let pods = read(session, &format!("/api/v1/namespaces/{namespace}/pods")).await?;
+                let pods = session.read(&format!("/api/v1/namespaces/{namespace}/pods")).await?;
                 match UnstructuredList::of(&pods).items().iter().find(|pod| !is_back(Pod::of(*pod), rebooted, cut)) {
                     Some(pod) => Err(anyhow!("the pod {:?} is not ready", pod.metadata().name())),
                     None => Ok(()),
@@ -145,7 +146,7 @@ impl Traffic {
         let round = jiff::Timestamp::now().as_millisecond();
         let host = |change: usize| format!("change-{round}-{change}.chaos.test");
         for change in 1..=ROUTE_CHANGES {
-            let patch = ingress(&[HOST, &host(change)]).to_string();
+            let patch = manifests::ingress(NAME, 80, &[HOST, &host(change)]).to_string();
             let (status, response) = timeout(TIMEOUT, api.ask(Method::PATCH, &path, patch.into())).await??;
             ensure!(status.is_success(), "change {change}: {status}: {}", String::from_utf8_lossy(&response));
         }
@@ -167,14 +168,14 @@ impl Traffic {
     }
 
     async fn is_rolled_out(&self, session: &Session) -> Result<()> {
-        let deployment = read(session, &path(session, "deployments")).await?;
+        let deployment = session.read(&path(session, "deployments")).await?;
         let deployment = Deployment::of(&deployment);
         let status = deployment.status();
         let is_current = status.observed_generation() == deployment.metadata().generation();
         let is_whole = [status.updated_replicas(), status.ready_replicas()] == [i64::try_from(self.replicas)?; 2];
         let namespace = &session.place.namespace;
         let pods =
-            read(session, &format!("/api/v1/namespaces/{namespace}/pods?labelSelector=kontiki-chaos%3D{NAME}")).await?;
+            session.read(&format!("/api/v1/namespaces/{namespace}/pods?labelSelector=kontiki-chaos%3D{NAME}")).await?;
         let has_no_others = UnstructuredList::of(&pods).items().len() == self.replicas;
         ensure!(is_current && is_whole && has_no_others, "the backend's rollout has not ended: {}", status.to_json());
         Ok(())
@@ -252,31 +253,12 @@ fn is_back(pod: Pod<'_>, rebooted: &[String], cut: jiff::Timestamp) -> bool {
     has_ended || pod.status().container_statuses().present().is_some_and(|all| all.iter().all(serves))
 }
 
-pub(super) async fn until<T>(mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        match attempt().await {
-            Err(_) if Instant::now() < deadline => sleep(PAUSE).await,
-            outcome => return outcome.with_context(|| format!("not within {} s", TIMEOUT.as_secs())),
-        }
-    }
-}
-
-pub(super) async fn read(session: &Session, path: &str) -> Result<Value> {
-    Ok(serde_json::from_slice(&session.ask(Method::GET, path, String::new()).await?.1)?)
-}
-
-pub(super) fn collection(session: &Session, plural: &str) -> String {
-    let api = match plural {
-        "deployments" | "daemonsets" | "statefulsets" => "apis/apps/v1",
-        "ingresses" => "apis/networking.k8s.io/v1",
-        _ => "api/v1",
-    };
-    format!("/{api}/namespaces/{}/{plural}", session.place.namespace)
+pub(super) async fn until<T>(attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+    retry(TIMEOUT, PAUSE, attempt).await.with_context(|| format!("not within {} s", TIMEOUT.as_secs()))
 }
 
 fn path(session: &Session, plural: &str) -> String {
-    format!("{}/{NAME}", collection(session, plural))
+    format!("{}/{NAME}", session.collection(plural))
 }
 
 fn deployment(replicas: usize) -> Value {
@@ -292,24 +274,11 @@ fn deployment(replicas: usize) -> Value {
     });
     let pod =
         json!({ "terminationGracePeriodSeconds": 5, "topologySpreadConstraints": [spread], "containers": [container] });
-    json!({
-        "apiVersion": "apps/v1", "kind": "Deployment", "metadata": { "name": NAME },
-        "spec": {
-            "replicas": replicas, "selector": { "matchLabels": labels },
-            "template": { "metadata": { "labels": labels }, "spec": pod },
-        },
-    })
+    manifests::deployment(NAME, replicas, &pod)
 }
 
 fn service() -> Value {
     let ports = json!([{ "port": 80, "targetPort": 8080 }]);
     let spec = json!({ "type": "LoadBalancer", "selector": { "kontiki-chaos": NAME }, "ports": ports });
-    json!({ "apiVersion": "v1", "kind": "Service", "metadata": { "name": NAME }, "spec": spec })
-}
-
-fn ingress(hosts: &[&str]) -> Value {
-    let backend = json!({ "service": { "name": NAME, "port": { "number": 80 } } });
-    let paths = json!([{ "path": "/", "pathType": "Prefix", "backend": backend }]);
-    let rules: Vec<Value> = hosts.iter().map(|host| json!({ "host": host, "http": { "paths": paths } })).collect();
-    json!({ "apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": { "name": NAME }, "spec": { "rules": rules } })
+    manifests::service(NAME, &spec)
 }

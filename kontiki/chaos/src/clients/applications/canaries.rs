@@ -31,10 +31,7 @@ use tokio_util::task::AbortOnDropHandle;
 use self::connections::Connections;
 use super::{census::words, check_ready};
 use crate::{
-    clients::{
-        session::Session,
-        traffic::{collection, read, until},
-    },
+    clients::{session::Session, traffic::until},
     faults::{POD_VARIABLE, pods::Pod},
 };
 
@@ -101,11 +98,11 @@ pub(crate) struct Canaries {
 impl Canaries {
     /// Creates their pods in the run's namespace, and waits until every connection is open.
     pub(crate) async fn start(session: &Session, cluster: &Cluster) -> Result<Self> {
-        let namespace = read(session, &format!("/api/v1/namespaces/{}", session.place.namespace)).await?;
+        let namespace = session.read(&format!("/api/v1/namespaces/{}", session.place.namespace)).await?;
         for (plural, object) in manifests::all(cluster, Namespace::of(&namespace)) {
             let path = match plural {
                 "persistentvolumes" => format!("/api/v1/{plural}"),
-                _ => collection(session, plural),
+                _ => session.collection(plural),
             };
             session.ask(Method::POST, &path, object.to_string()).await?;
         }
@@ -147,7 +144,7 @@ impl Canaries {
 
 /// Fails unless all nodes are Ready and free of failure taints, and all of the run's pods exist and are ready.
 async fn is_whole(session: &Session, cluster: &Cluster) -> Result<()> {
-    let nodes = read(session, "/api/v1/nodes").await?;
+    let nodes = session.read("/api/v1/nodes").await?;
     for node in UnstructuredList::of(&nodes).items().iter().map(|node| node.to_json()) {
         let objects::Node { name, ready, .. } = objects::node(&node);
         ensure!(ready, "the node {name} is not Ready");
@@ -166,7 +163,7 @@ async fn is_whole(session: &Session, cluster: &Cluster) -> Result<()> {
 
 /// The process of a machine's echo pod, in whose network namespace the connections begin and end.
 async fn echo_process(session: &Session, cluster: &Cluster, host: &str) -> Result<Process> {
-    let pod = read(session, &format!("{}/{}", collection(session, "pods"), manifests::echo(host))).await?;
+    let pod = session.read(&format!("{}/{}", session.collection("pods"), manifests::echo(host))).await?;
     let pod: Pod = serde_json::from_value(pod)?;
     block_in_place(|| pod.processes(cluster, &[])).pop().with_context(|| format!("{} does not run", pod.name()))
 }

@@ -37,10 +37,7 @@ use super::{
 };
 use crate::{
     api::{self, Api},
-    clients::{
-        session::Session,
-        traffic::{collection, read, until},
-    },
+    clients::{session::Session, traffic::until},
     faults::{Action, Fault},
 };
 
@@ -84,7 +81,7 @@ impl Machines {
     /// Creates the web server, and waits until it serves at these machines; none stands for all.
     pub(crate) async fn start(session: &Session, cluster: &Cluster, only: &[String]) -> Result<Self> {
         for (plural, object) in manifests::for_machines(&session.place.namespace, cluster.workers().count()) {
-            session.ask(Method::POST, &collection(session, plural), object.to_string()).await?;
+            session.create(plural, &object).await?;
         }
         let shared = Arc::new(Shared::read(session, cluster).await?);
         let hosts = || cluster.workers().filter(|host| only.is_empty() || only.contains(&host.name));
@@ -187,8 +184,8 @@ impl Machines {
 
 impl Shared {
     async fn read(session: &Session, cluster: &Cluster) -> Result<Self> {
-        let web = read(session, &format!("{}/{}", collection(session, "services"), Role::Web.name())).await?;
-        let api = read(session, "/api/v1/namespaces/default/services/kubernetes").await?;
+        let web = session.read(&format!("{}/{}", session.collection("services"), Role::Web.name())).await?;
+        let api = session.read("/api/v1/namespaces/default/services/kubernetes").await?;
         let cluster_ip = |service: &Value| {
             let address = Service::of(service).spec().cluster_ip().parse::<IpAddr>().ok();
             address.with_context(|| format!("a Service has no address: {service}"))

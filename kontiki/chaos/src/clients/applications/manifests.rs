@@ -1,12 +1,15 @@
 //! The objects of the run's applications. All pods run the demo image, so no registry is needed.
 
 use apimachinery::view::{
-    Unstructured, View as _,
+    View as _,
     apps::v1::{Deployment, StatefulSet},
 };
 use serde_json::{Value, json};
 
-use crate::faults::POD_VARIABLE;
+use crate::{
+    clients::manifests::{self as shared, object},
+    faults::POD_VARIABLE,
+};
 
 /// The label of their pods; its value is the workload's name.
 pub(super) const LABEL: &str = "kontiki-chaos-application";
@@ -86,15 +89,12 @@ fn stateless(namespace: &str, workers: usize, port: u16) -> Vec<(&'static str, V
     let affinity = json!({ "podAntiAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": [apart] } });
     Deployment::edit(&mut web).spec().replicas().set_json(workers);
     Deployment::edit(&mut web).spec().template().spec().affinity().set_json(affinity);
-    let backend = json!({ "service": { "name": Role::Web.name(), "port": { "number": port } } });
-    let rule =
-        json!({ "host": HOST, "http": { "paths": [{ "path": "/", "pathType": "Prefix", "backend": backend }] } });
-    let ingress = json!({ "spec": { "rules": [rule] } });
+
     vec![
         ("secrets", object("v1", "Secret", SETTINGS, json!({ "stringData": { "value": "secret" } }))),
         ("configmaps", object("v1", "ConfigMap", SETTINGS, json!({ "data": { "value": "setting" } }))),
         ("services", service(Role::Web, port)),
-        ("ingresses", object("networking.k8s.io/v1", "Ingress", Role::Web.name(), ingress)),
+        ("ingresses", shared::ingress(Role::Web.name(), port, &[HOST])),
         ("deployments", web),
         ("daemonsets", workload("DaemonSet", Role::Client, &["serve"])),
     ]
@@ -135,21 +135,11 @@ fn workload(namespace: &str, kind: &str, role: Role, args: &[&str]) -> Value {
         "readinessProbe": { "tcpSocket": { "port": 8080 }, "periodSeconds": 1, "timeoutSeconds": 3 },
     });
     let pod = json!({ "terminationGracePeriodSeconds": 1, "containers": [container] });
-    let template = json!({ "metadata": { "labels": labels }, "spec": pod });
-    let spec = json!({ "selector": { "matchLabels": labels }, "template": template });
-    object("apps/v1", kind, role.name(), json!({ "spec": spec }))
+    shared::workload(kind, role.name(), &labels, &pod)
 }
 
 fn service(role: Role, port: u16) -> Value {
     let ports = json!([{ "port": port, "targetPort": 8080 }]);
     let spec = json!({ "type": "LoadBalancer", "selector": { LABEL: role.name() }, "ports": ports });
-    object("v1", "Service", role.name(), json!({ "spec": spec }))
-}
-
-pub(super) fn object(api_version: &str, kind: &str, name: &str, mut fields: Value) -> Value {
-    let mut object = Unstructured::edit(&mut fields);
-    object.api_version().set(api_version);
-    object.kind().set(kind);
-    object.metadata().name().set(name);
-    fields
+    shared::service(role.name(), &spec)
 }

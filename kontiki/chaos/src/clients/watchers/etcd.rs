@@ -14,6 +14,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
 use super::{CONNECT_TIMEOUT, End, Event, Heard, silence_ends};
+use crate::clients::session;
 
 /// The masters to watch through.
 #[derive(Clone)]
@@ -35,13 +36,10 @@ impl Masters {
     /// Opens a watch of what happens after this revision.
     pub(super) async fn open(&self, turn: usize, after: i64) -> Result<Stream> {
         let channel = self.access.stream_channel(&self.urls[turn % self.urls.len()])?;
-        let mut range_end = self.prefix.clone().into_bytes();
-        if let Some(last) = range_end.last_mut() {
-            *last += 1;
-        }
+
         let create = WatchCreateRequest {
             key: self.prefix.clone().into(),
-            range_end: range_end.into(),
+            range_end: session::after(&self.prefix),
             start_revision: after + 1,
             ..WatchCreateRequest::default()
         };

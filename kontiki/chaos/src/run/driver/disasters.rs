@@ -69,7 +69,7 @@ impl Driver<'_> {
         self.power_off(first)?;
         disasters::roll_back(&self.cluster.host_dir(victim))?;
         self.boot(second)?;
-        let (status, _) = self.session.ask(Method::GET, &format!("{secrets}/lost"), String::new()).await?;
+        let (status, _) = self.session.get(&format!("{secrets}/lost")).await?;
         ensure!(status == StatusCode::NOT_FOUND, "a write after the snapshot has survived");
         Ok(format!("{victim} returned from a snapshot, and {} lack an acknowledged write", second.join(", ")))
     }

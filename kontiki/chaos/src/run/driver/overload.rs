@@ -6,7 +6,6 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use http::Method;
 use kontiki_host::process::Process;
 use tokio::time::sleep;
 
@@ -102,8 +101,8 @@ impl Driver<'_> {
             removal: removal.context("the wait was cut short").flatten().map_err(text),
         };
         self.keep(record::heal_one(self.cluster, &starts)?);
-        let hosts = self.cluster.masters().map(|host| host.name.clone()).collect();
-        let leaders = (leader, self.observer.leader().map(|(leader, _)| leader));
+        let hosts = self.cluster.master_names();
+        let leaders = (leader, self.observer.leader_name());
         Ok(Injected { overloaded: Some(overloaded), ..Injected::healed_now(planned, hosts, began, proof, leaders) })
     }
 
@@ -118,7 +117,7 @@ impl Driver<'_> {
     /// Waits until a deleted namespace is gone, and returns how long that took.
     async fn removed(&self, namespace: &str, limit: Duration) -> Result<Duration> {
         let (began, path) = (Instant::now(), format!("/api/v1/namespaces/{namespace}"));
-        while self.session.ask(Method::GET, &path, String::new()).await?.0 != 404 {
+        while self.session.get(&path).await?.0 != 404 {
             ensure!(began.elapsed() < limit, "{namespace} is still there after {} s", limit.as_secs());
             sleep(REMOVAL_PAUSE).await;
         }

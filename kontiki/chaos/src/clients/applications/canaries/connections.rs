@@ -33,10 +33,7 @@ use super::{
 };
 use crate::{
     api::{self, Api},
-    clients::{
-        session::Session,
-        traffic::{collection, read, until},
-    },
+    clients::{session::Session, traffic::until},
     faults::filter::API_PORT,
 };
 
@@ -100,12 +97,12 @@ struct Connection {
 impl Connections {
     /// Starts the echo servers and the clients. The echo pods must be ready.
     pub(super) async fn open(session: &Session, cluster: &Cluster, losses: &Losses) -> Result<Self> {
-        let services = collection(session, "services");
+        let services = session.collection("services");
         let shared = Arc::new(Shared {
             udp_service: address(session, &format!("{services}/{ECHO}"), PORT).await?,
             api_service: address(session, "/api/v1/namespaces/default/services/kubernetes", 443).await?,
             tls: api::certificate(&session.kubeconfig)?,
-            pods: collection(session, "pods"),
+            pods: session.collection("pods"),
             losses: losses.clone(),
         });
 
@@ -281,6 +278,6 @@ async fn echo(listener: TcpListener, udp: UdpSocket, host: String) {
 
 /// The cluster IP of the Service at this path, with a port.
 async fn address(session: &Session, path: &str, port: u16) -> Result<SocketAddr> {
-    let address = Service::of(&read(session, path).await?).spec().cluster_ip().parse();
+    let address = Service::of(&session.read(path).await?).spec().cluster_ip().parse();
     Ok(SocketAddr::new(address.with_context(|| format!("{path} has no address"))?, port))
 }

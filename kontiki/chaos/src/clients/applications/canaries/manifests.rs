@@ -4,8 +4,11 @@ use apimachinery::view::core::v1::Namespace;
 use kontiki_access::cluster::Cluster;
 use serde_json::{Value, json};
 
-use super::super::manifests::{LABEL, object};
-use crate::faults::POD_VARIABLE;
+use super::super::manifests::LABEL;
+use crate::{
+    clients::manifests::{self as shared, object},
+    faults::POD_VARIABLE,
+};
 
 /// The Service whose endpoints are all echo pods, and what their names begin with.
 pub(super) const ECHO: &str = "app-echo";
@@ -60,7 +63,7 @@ pub(super) fn all(cluster: &Cluster, namespace: Namespace<'_>) -> Vec<(&'static 
 
 fn service(name: &str, protocol: &str, selector: &Value) -> Value {
     let spec = json!({ "selector": selector, "ports": [{ "port": PORT, "protocol": protocol }] });
-    object("v1", "Service", name, json!({ "spec": spec }))
+    shared::service(name, &spec)
 }
 
 /// It tolerates every taint, so that the connections can be opened again after a long cut.
@@ -90,10 +93,7 @@ fn writer(namespace: &str, name: &str, host: &str, tolerations: &Value) -> Value
         "tolerations": tolerations, "terminationGracePeriodSeconds": 1, "containers": [container],
         "volumes": [{ "name": "data", "persistentVolumeClaim": { "claimName": name } }],
     });
-    let labels = json!({ LABEL: name });
-    let spec =
-        json!({ "selector": { "matchLabels": labels }, "template": { "metadata": { "labels": labels }, "spec": pod } });
-    object("apps/v1", "Deployment", name, json!({ "spec": spec }))
+    shared::workload("Deployment", name, &json!({ LABEL: name }), &pod)
 }
 
 /// All hosts see the cluster's directory, as they would see an NFS export. The namespace owns the volume, so that both go together.
