@@ -111,7 +111,7 @@ impl View<'_> {
         if node.lists(self.name) {
             return false;
         }
-        let waited = self.context.instant.saturating_duration_since(self.context.watching_since);
+        let waited = self.context.elapsed_since(self.context.watching_since);
         if node.is_restored && waited < RESTORE_WAIT {
             plan.wake(RESTORE_WAIT - waited);
             return true;
@@ -179,7 +179,7 @@ impl View<'_> {
         if attached {
             return;
         }
-        let waited = self.context.instant.saturating_duration_since(attachment.received);
+        let waited = self.context.elapsed_since(attachment.received);
         let why = match status.detach_error.or(status.attach_error).and_then(|error| error.message) {
             Some(message) => message,
             None if waited < SILENCE => return plan.wake(SILENCE - waited),

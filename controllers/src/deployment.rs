@@ -7,8 +7,8 @@
 
 use apimachinery::env::InjectedBug;
 use apimachinery::view::{self, View as _};
+use client::Key;
 use client::matching::label_selector;
-use client::{Key, Resource};
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, ReplicaSet};
 use serde_json::json;
@@ -262,8 +262,7 @@ fn of_gone_pod(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
         let key = Key::new(occurrence.key.namespace.clone(), &*owner.name);
         let Some(replica_set) = occurrence.caches.get(&REPLICA_SETS, &key) else { continue };
         for owner in replica_set.object.header().owner_references.iter().filter(|owner| owner.controller) {
-            let resource: Resource = DEPLOYMENTS;
-            wake.key(resource, Key::new(occurrence.key.namespace.clone(), &*owner.name));
+            wake.key(DEPLOYMENTS, Key::new(occurrence.key.namespace.clone(), &*owner.name));
         }
     }
 }

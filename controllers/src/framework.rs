@@ -4,6 +4,7 @@
 
 use std::borrow::Borrow;
 use std::sync::Arc;
+use std::time::Duration;
 
 use apimachinery::env::Env;
 use client::{Identity, Key, Resource};
@@ -129,6 +130,13 @@ pub struct Context<'a> {
     pub seed: u64,
     /// Why the last plan of this key failed.
     pub last_failure: Option<Failure>,
+}
+
+impl Context<'_> {
+    /// The time from `earlier` to this reconcile; zero if it is later.
+    pub(crate) fn elapsed_since(&self, earlier: Instant) -> Duration {
+        self.instant.saturating_duration_since(earlier)
+    }
 }
 
 /// Why a plan failed.

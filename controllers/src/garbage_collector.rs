@@ -168,8 +168,12 @@ fn finalize(view: &View<'_>) -> Plan {
 }
 
 fn blocks(dependent: &Cached, owner: &str) -> bool {
-    let owners = dependent.object.header().owner_references.iter();
-    owners.into_iter().any(|reference| *reference.uid == *owner && reference.block_owner_deletion)
+    dependent
+        .object
+        .header()
+        .owner_references
+        .iter()
+        .any(|reference| *reference.uid == *owner && reference.block_owner_deletion)
 }
 
 /// The dependents forget the owner, then it may go.
@@ -193,7 +197,7 @@ fn orphan(plan: &mut Plan, view: &View<'_>) {
 fn without_finalizer(view: &View<'_>, finalizer: &str) -> Action {
     let mut rest = finalizers(view.object);
     rest.retain(|other| other != finalizer);
-    conditional(view.resource, view.object, json!({"metadata": {"finalizers": rest}}))
+    Action::update_cached(view.resource.clone(), &view.object.object, json!({"metadata": {"finalizers": rest}}))
 }
 
 fn owners_patch<'a>(resource: &Resource, object: &Cached, owners: impl Iterator<Item = &'a OwnerReference>) -> Action {
@@ -210,12 +214,7 @@ fn owners_patch<'a>(resource: &Resource, object: &Cached, owners: impl Iterator<
             value
         })
         .collect();
-    conditional(resource, object, json!({"metadata": {"ownerReferences": owners}}))
-}
-
-/// Lists are replaced whole, so the patch holds for this revision only.
-fn conditional(resource: &Resource, object: &Cached, patch: Value) -> Action {
-    Action::update_cached(resource.clone(), &object.object, patch)
+    Action::update_cached(resource.clone(), &object.object, json!({"metadata": {"ownerReferences": owners}}))
 }
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
@@ -223,7 +222,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let object = caches.get(&item.resource, &item.key)?;
     let header = object.object.header();
     if !caches.knows_served() {
-        return Some(Plan { wake_after: Some(Duration::from_secs(1)), ..Plan::default() });
+        return Some(Plan::wait(Duration::from_secs(1)));
     }
     let references = header.owner_references.iter();
     let owners = references.map(|reference| (reference, owner(context, &header.namespace, reference))).collect();
@@ -274,24 +273,16 @@ fn waits_for_itself(caches: &Caches, uid: &str) -> bool {
 
 /// An object wakes itself when its owners or its fate changed, its dependents when it leaves, its owners when it left.
 fn woken(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
-    let header = |entry: &'_ Cached| -> (bool, usize) {
-        (entry.object.header().deleting, entry.object.header().owner_references.len())
-    };
-    let changed = match (occurrence.before, occurrence.after) {
-        (Some(before), Some(after)) => {
-            header(before) != header(after)
-                || before.object.header().owner_references != after.object.header().owner_references
-        }
-        (None, Some(after)) => header(after) != (false, 0),
-        (_, None) => false,
-    };
+    let [before, after] = [occurrence.before, occurrence.after].map(|entry| entry.map(|entry| entry.object.header()));
+    let changed = after.is_some_and(|after| match before {
+        Some(before) => before.deleting != after.deleting || before.owner_references != after.owner_references,
+        None => after.deleting || !after.owner_references.is_empty(),
+    });
     if changed {
         itself(occurrence, wake);
     }
-    let leaves = match occurrence.after {
-        None => true,
-        Some(after) => after.object.header().deleting && changed,
-    };
+
+    let leaves = after.is_none_or(|after| after.deleting && changed);
     for entry in occurrence.both() {
         if leaves {
             for (resource, dependent) in occurrence.caches.dependents(&entry.object.header().uid) {
@@ -299,9 +290,7 @@ fn woken(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
             }
         }
         // An owner that waits looks again when a dependent is gone, or may have stopped blocking it.
-        let same_owners =
-            |after: &Cached| after.object.header().owner_references == entry.object.header().owner_references;
-        if occurrence.after.is_some_and(same_owners) {
+        if after.is_some_and(|after| after.owner_references == entry.object.header().owner_references) {
             continue;
         }
         for reference in &entry.object.header().owner_references {

@@ -265,7 +265,7 @@ fn supported_features(caches: &Caches, classes: &Resource) -> Option<Value> {
 
 fn reconcile(context: &Context<'_>, item: &Item) -> Plan {
     if !is_complete(context.caches) {
-        return Plan { wake_after: Some(DISCOVERY_WAIT), ..Plan::default() };
+        return Plan::wait(DISCOVERY_WAIT);
     }
     let now = context.now.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
     let plan = if item.resource == GATEWAY_CLASSES {

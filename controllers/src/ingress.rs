@@ -192,7 +192,7 @@ fn reconcile_proxies(context: &Context<'_>, classes: &Classes) -> Plan {
     }
     // Once the table is empty, its age is the time for which the proxy has been unused.
     if let Some(table) = table.filter(|_| user.is_none() && !is_edited && plan.steps.is_empty()) {
-        let unused = context.instant.saturating_duration_since(table.received);
+        let unused = context.elapsed_since(table.received);
         match UNUSED_FOR.checked_sub(unused).filter(|left| !left.is_zero()) {
             Some(left) => plan.wake(left),
             None => plan.together(shared.removal()),

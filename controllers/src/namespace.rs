@@ -17,6 +17,7 @@ use crate::framework::caches::resources::{EVENTS, NAMESPACES, PODS};
 use crate::framework::plan::merge_diff::{json as to_json, merge_diff};
 use crate::framework::plan::{Action, Plan, PlannedRequest, Precondition};
 use crate::framework::{Context, Controller, Failure, Item, Occurrence, Waker, Watch, itself};
+use crate::shared::protection::wake_waiting;
 
 const FINALIZER: &str = "kubernetes";
 const DISCOVERY_FAILURE: &str = "NamespaceDeletionDiscoveryFailure";
@@ -222,12 +223,12 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     // A timestamp from a master whose clock is far ahead does not prolong the wait.
     let age = context.now.duration_since(namespace.metadata.deletion_timestamp.as_ref()?.0).unsigned_abs();
     if age < GRACE_PERIOD {
-        return Some(Plan { wake_after: Some(GRACE_PERIOD - age), ..Plan::default() });
+        return Some(Plan::wait(GRACE_PERIOD - age));
     }
     let served = context.caches.served();
     if served.is_empty() {
         // Without discovery nothing can be said to be empty.
-        return Some(Plan { wake_after: Some(Duration::from_secs(1)), ..Plan::default() });
+        return Some(Plan::wait(Duration::from_secs(1)));
     }
     let mut resources: Vec<Resource> =
         served.into_iter().filter(|one| one.namespaced && one.deletable).map(|one| one.resource).collect();
@@ -268,11 +269,7 @@ fn of_gone_content(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if occurrence.key.namespace.is_empty() || occurrence.after.is_some_and(|after| !after.object.header().deleting) {
         return;
     }
-    let key = Key::new("", occurrence.key.namespace.clone());
-    let namespace = occurrence.caches.get(&NAMESPACES, &key);
-    if namespace.is_some_and(|namespace| namespace.object.header().deleting) {
-        wake.key(NAMESPACES, key);
-    }
+    wake_waiting(occurrence.caches, NAMESPACES, Key::new("", occurrence.key.namespace.clone()), wake);
 }
 
 #[cfg(test)]

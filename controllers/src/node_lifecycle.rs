@@ -17,7 +17,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::json;
 
 use crate::framework::caches::resources::{LEASES, NODES, PODS};
-use crate::framework::caches::{Cached, Digest, decode, mentions, observers};
+use crate::framework::caches::{Cached, decode, mentions, observers};
 use crate::framework::plan::merge_diff::json as to_json;
 use crate::framework::plan::{Action, Plan, normal};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
@@ -185,7 +185,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     };
     let taint_age = |taint: &Taint| {
         let since = caches.tainted_since(&item.key.name, taint).unwrap_or(context.instant);
-        context.instant.saturating_duration_since(since)
+        context.elapsed_since(since)
     };
     let view = View {
         node: &node,
@@ -211,7 +211,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
         let view = fence::View {
             pods: &pods,
             lease: &lease,
-            lease_age: context.instant.saturating_duration_since(caches.renewed(&entry)),
+            lease_age: context.elapsed_since(caches.renewed(&entry)),
             has_healthy_node: &|| has_healthy_node(context),
             now: context.now,
         };
@@ -239,7 +239,7 @@ fn observe(context: &Context<'_>, entry: &Cached) -> Option<disruption::Observed
 fn view_of<'a>(context: &Context<'_>, nodes: &'a [disruption::Observed]) -> disruption::View<'a> {
     disruption::View {
         nodes,
-        watching_for: context.instant.saturating_duration_since(context.watching_since),
+        watching_for: context.elapsed_since(context.watching_since),
         grace: context.caches.options().node_grace,
         now: context.now,
     }
@@ -249,7 +249,7 @@ fn view_of<'a>(context: &Context<'_>, nodes: &'a [disruption::Observed]) -> disr
 fn missed_the_start(context: &Context<'_>, entry: &Cached, node: &Node) -> bool {
     context.caches.first_quorum().zip(node.metadata.creation_timestamp.as_ref()).is_some_and(|(start, created)| {
         let (age, grace) = (context.now.duration_since(created.0).unsigned_abs(), context.caches.options().node_grace);
-        age > context.instant.saturating_duration_since(start) + grace && last_heard(context, entry) < start + grace
+        age > context.elapsed_since(start) + grace && last_heard(context, entry) < start + grace
     })
 }
 
@@ -299,10 +299,8 @@ fn of_lease(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
 
 /// A pod that comes to a node that is not well, becomes ready there or leaves may have to be moved.
 fn of_pod(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
-    let sight = |entry: &Cached| match &entry.projection {
-        Digest::Pod(digest) => Some((digest.node.clone(), digest.ready_since.is_some(), digest.deletion)),
-        Digest::None | Digest::Selector(_) | Digest::Budget(_) => None,
-    };
+    let sight =
+        |entry: &Cached| entry.projection.pod().map(|pod| (pod.node.clone(), pod.ready_since.is_some(), pod.deletion));
     let Some(after) = occurrence.after.and_then(sight) else { return };
     if occurrence.caches.is_unwell(&after.0) && occurrence.before.and_then(sight).as_ref() != Some(&after) {
         wake.named(NODES, &*after.0);

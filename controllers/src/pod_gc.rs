@@ -96,7 +96,7 @@ fn unmark(context: &Context<'_>, entry: &Cached) -> Option<Plan> {
     let mut conditions = pod.status.as_ref()?.conditions.clone()?;
     conditions.remove(conditions.iter().position(|condition| condition.reason.as_deref() == Some(BY_TAINT))?);
     let mut plan = Plan::default();
-    match STALE_AFTER.saturating_sub(context.instant.saturating_duration_since(entry.received)) {
+    match STALE_AFTER.saturating_sub(context.elapsed_since(entry.received)) {
         Duration::ZERO => plan.request(forced_deletion::patch_status(&pod, &json!({"conditions": conditions}))),
         left => plan.wake(left),
     }
@@ -162,7 +162,7 @@ fn await_stop(context: &Context<'_>, pod: &Pod, entry: &Cached, node: &str, wait
         return plan;
     }
 
-    let waited = context.instant.saturating_duration_since(entry.received);
+    let waited = context.elapsed_since(entry.received);
     if waited < wait {
         plan.wake(wait - waited);
     } else {

@@ -88,7 +88,7 @@ fn reconcile(context: &Context<'_>, key: &Key) -> Option<Plan> {
     } else if remaining.is_empty() && !header.deleting && has_done_owner(context.caches, &entry) {
         plan.request(Deletion::new(RESOURCE_CLAIMS, &*entry.object, "its pod has ended"));
     } else if is_protected && !is_allocated(&claim) {
-        let left = FINALIZER_GRACE.saturating_sub(context.instant.saturating_duration_since(entry.received));
+        let left = FINALIZER_GRACE.saturating_sub(context.elapsed_since(entry.received));
         if header.deleting || left.is_zero() {
             finalizers.retain(|finalizer| finalizer != FINALIZER);
             plan.request(patch(&entry, "", json!({"metadata": {"finalizers": finalizers}})));

@@ -50,7 +50,7 @@ impl Fence {
         node.fenced.lines().find(|fenced| node.unreachable && *fenced == volume)?;
         let entry = context.caches.get(&LEASES, &Key::new("kube-node-lease", node.key.name.clone()))?;
         let lease: Lease = decode(&LEASES, &entry)?;
-        let age = context.instant.saturating_duration_since(context.caches.renewed(&entry));
+        let age = context.elapsed_since(context.caches.renewed(&entry));
         let wait = enforced_after(&lease)?;
         Some(Self { remaining: wait.saturating_sub(age), lease })
     }

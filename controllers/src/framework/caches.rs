@@ -174,6 +174,13 @@ pub enum Digest {
     Budget(Option<LabelSelector>),
 }
 
+impl Digest {
+    /// The digest, if it is a pod's.
+    pub(crate) fn pod(&self) -> Option<&PodDigest> {
+        if let Self::Pod(digest) = self { Some(digest) } else { None }
+    }
+}
+
 /// An object of one of the caches.
 pub type Cached = Arc<Entry<Digest>>;
 

@@ -195,6 +195,11 @@ pub enum Precondition {
 }
 
 impl Plan {
+    /// Does nothing but look again after this time.
+    pub(crate) fn wait(duration: Duration) -> Self {
+        Self { wake_after: Some(duration), ..Self::default() }
+    }
+
     /// Adds a step of one request.
     pub(crate) fn request(&mut self, request: impl Into<PlannedRequest>) {
         self.steps.push(Step { requests: vec![request.into()], concurrency: Concurrency::Together, always: false });

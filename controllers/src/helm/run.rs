@@ -166,7 +166,7 @@ impl Run {
     }
 
     pub(super) fn hash(&self) -> String {
-        self.inputs.clone().finalize().iter().take(16).map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(&self.inputs.clone().finalize()[..16])
     }
 
     fn check(&self, caches: &Caches, key: &Key) -> Result<(), String> {

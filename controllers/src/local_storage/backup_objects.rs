@@ -107,7 +107,7 @@ fn tend_requests(
     let (batched, new): (Vec<&VolumeBackup>, Vec<_>) = requests.iter().partition(|it| batch_of(it).is_some());
     if !new.is_empty() && (batched.is_empty() || batched.iter().any(|it| has_failed(it))) {
         let entries = context.caches.requests_for_backups(key);
-        let ages = || entries.iter().map(|entry| context.instant.saturating_duration_since(entry.received));
+        let ages = || entries.iter().map(|entry| context.elapsed_since(entry.received));
         if ages().min() < Some(GATHER.0) && ages().max() < Some(GATHER.1) {
             plan.wake(GATHER.0);
             return Vec::new();

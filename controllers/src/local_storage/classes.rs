@@ -98,7 +98,7 @@ pub(super) fn ensure_driver(caches: &Caches) -> Plan {
 pub(super) fn restore(context: &Context<'_>) -> Plan {
     let due = context.caches.of(&STORAGE_CLASSES).last_deletion().map(|deleted| deleted + RESTORE_AFTER);
     match due.filter(|due| *due > context.instant) {
-        Some(due) => Plan { wake_after: Some(due - context.instant), ..Plan::default() },
+        Some(due) => Plan::wait(due - context.instant),
         None => create(context.caches),
     }
 }

@@ -107,7 +107,7 @@ struct Votes {
 impl Votes {
     fn count(context: &Context<'_>, node: &str) -> Self {
         let grace = context.caches.options().node_grace;
-        let age = |time: Instant| context.instant.saturating_duration_since(time);
+        let age = |time: Instant| context.elapsed_since(time);
 
         let mut votes = Self::default();
         for (agent, observation) in context.caches.observations_of(node) {
@@ -136,7 +136,7 @@ pub(super) fn lease_of(context: &Context<'_>, node: &str) -> Option<Cached> {
 }
 
 pub(super) fn silent_for(context: &Context<'_>, node: &Cached) -> Duration {
-    context.instant.saturating_duration_since(last_heard(context, node).max(context.watching_since))
+    context.elapsed_since(last_heard(context, node).max(context.watching_since))
 }
 
 pub(super) fn last_heard(context: &Context<'_>, node: &Cached) -> Instant {

@@ -75,7 +75,7 @@ fn keep_bound(context: &Context<'_>, claim: &ClaimView) -> Plan {
 /// A volume whose recycler has not ended could still be erased.
 fn bind_unless_recycling(context: &Context<'_>, claim: &ClaimView, volume: &VolumeView) -> Plan {
     if recycler::pod_of(context, volume).is_some() {
-        return Plan { wake_after: Some(RECHECK), ..Plan::default() };
+        return Plan::wait(RECHECK);
     }
     bind(context, claim, volume)
 }

@@ -21,5 +21,5 @@ pub(crate) fn pause_left(context: &Context<'_>, written: &Cached, pods: usize) -
         return None;
     }
     let pause = PAUSE_PER_POD.saturating_mul(u32::try_from(pods).unwrap_or(u32::MAX)).min(PAUSE_MAX);
-    pause.checked_sub(context.instant.saturating_duration_since(written.received)).filter(|left| !left.is_zero())
+    pause.checked_sub(context.elapsed_since(written.received)).filter(|left| !left.is_zero())
 }

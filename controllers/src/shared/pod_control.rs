@@ -10,8 +10,8 @@ use k8s_openapi::api::core::v1::{ObjectReference, Pod, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
+use crate::framework::caches::Cached;
 use crate::framework::caches::resources::PODS;
-use crate::framework::caches::{Cached, Digest};
 use crate::framework::plan::merge_diff::json as to_json;
 use crate::framework::plan::{Action, Deletion, Plan, PlannedRequest, Precondition, normal, warning};
 use crate::framework::{Occurrence, Waker};
@@ -33,14 +33,10 @@ pub struct PodView<'a> {
 
 /// Pods with their digests.
 pub(crate) fn views(entries: &[Cached]) -> Vec<PodView<'_>> {
-    let view = |entry| -> Option<PodView<'_>> {
-        let entry: &Cached = entry;
-        match &entry.projection {
-            Digest::Pod(digest) => Some(PodView { object: &entry.object, digest }),
-            Digest::None | Digest::Selector(_) | Digest::Budget(_) => None,
-        }
-    };
-    entries.iter().filter_map(view).collect()
+    entries
+        .iter()
+        .filter_map(|entry| Some(PodView { object: &entry.object, digest: entry.projection.pod()? }))
+        .collect()
 }
 
 /// When the pod came to its node, before which no taint there has touched it. A time from a wrong clock does not count.

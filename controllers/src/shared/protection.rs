@@ -8,9 +8,8 @@ use serde_json::{Value, json};
 
 use crate::framework::caches::finalizers;
 use crate::framework::caches::{Cached, Caches};
-use crate::framework::plan::{Action, Plan, PlannedRequest, Precondition};
+use crate::framework::plan::{Action, Plan, Precondition};
 use crate::framework::{Context, Item, Occurrence, Waker};
-use crate::meta::at_revision;
 use crate::shared::storage_objects::json_of;
 
 /// How objects of a resource are kept.
@@ -31,52 +30,44 @@ pub(crate) struct User {
     pub(crate) uses: fn(&Value, &Key) -> bool,
 }
 
-/// All that is looked at.
-pub(crate) struct View<'a> {
-    resource: &'a Resource,
-    object: &'a Cached,
-    finalizers: Vec<String>,
-    is_used: bool,
+impl Protection {
+    /// Whether the caches know of a use of the object.
+    fn is_in_use(&self, caches: &Caches, key: &Key, object: &Cached) -> bool {
+        let used_by = |user: &User| {
+            let cache = caches.of(&user.resource);
+            let users = if key.namespace.is_empty() { cache.list() } else { cache.in_namespace(&key.namespace) };
+            users.iter().any(|entry| (user.uses)(&json_of(entry), key))
+        };
+        (self.is_used)(&json_of(object)) || self.users.iter().any(used_by)
+    }
 }
 
-/// Decides. The users are counted again by the store before the finalizer goes: a cache that lags may not know the latest.
-fn reconcile(protection: &Protection, view: View<'_>) -> Plan {
+/// Adds or removes the finalizer.
+///
+/// The users are counted again by the store before it goes: a cache that lags may not know the latest.
+pub(crate) fn protect(protection: &Protection, context: &Context<'_>, item: &Item) -> Plan {
     let mut plan = Plan::default();
-    let key = Key::of(&view.object.object);
-    let is_kept = view.finalizers.iter().any(|finalizer| finalizer == protection.finalizer);
-    let deleting = view.object.object.header().deleting;
-    let mut rest = view.finalizers;
-    match (deleting, is_kept) {
+    let Some(entry) = context.caches.get(&item.resource, &item.key) else { return plan };
+
+    let mut rest = finalizers(&entry);
+    let is_kept = rest.iter().any(|finalizer| finalizer == protection.finalizer);
+    match (entry.object.header().deleting, is_kept) {
         (false, false) => rest.push(protection.finalizer.to_owned()),
-        (true, true) if !view.is_used => {
-            let unused = |user: &User| {
-                let (by, used) = (user.resource.clone(), key.clone());
-                PlannedRequest::from(Action::Confirm(Precondition::Unused { key: used, by, uses: user.uses }))
+        (true, true) if !protection.is_in_use(context.caches, &item.key, &entry) => {
+            let unused = |user: &User| Precondition::Unused {
+                key: item.key.clone(),
+                by: user.resource.clone(),
+                uses: user.uses,
             };
-            plan.together(protection.users.iter().map(unused));
+            plan.together(protection.users.iter().map(|user| Action::Confirm(unused(user)).into()));
             rest.retain(|finalizer| finalizer != protection.finalizer);
         }
         _ => return plan,
     }
-    let revision = view.object.object.revision().to_string();
-    let patch = at_revision(json!({ "metadata": { "finalizers": rest } }), Some(&revision));
-    plan.request(Action::patch(view.resource.clone(), key, patch));
-    plan
-}
 
-/// Looks, and decides.
-pub(crate) fn protect(protection: &Protection, context: &Context<'_>, item: &Item) -> Plan {
-    let Some(object) = context.caches.get(&item.resource, &item.key) else { return Plan::default() };
-    let finalizers = finalizers(&object);
-    let used_by = |user: &User| {
-        let cache = context.caches.of(&user.resource);
-        let users = if item.key.namespace.is_empty() { cache.list() } else { cache.in_namespace(&item.key.namespace) };
-        users.iter().any(|entry| (user.uses)(&json_of(entry), &item.key))
-    };
-    // Who stays is not asked for who uses it.
-    let is_used = object.object.header().deleting
-        && ((protection.is_used)(&json_of(&object)) || protection.users.iter().any(used_by));
-    reconcile(protection, View { resource: &item.resource, object: &object, finalizers, is_used })
+    let patch = json!({ "metadata": { "finalizers": rest } });
+    plan.request(Action::update_cached(item.resource.clone(), &entry.object, patch));
+    plan
 }
 
 /// Wakes one object if it waits to go.

@@ -24,7 +24,7 @@ pub(crate) fn age(time: Timestamp, now: Timestamp) -> SignedDuration {
 pub(crate) fn skew(context: &Context<'_>, item: &Item, time: Timestamp) -> SignedDuration {
     let entry = context.caches.get(&item.resource, &item.key).filter(|_| is_ahead(time, context.now));
     entry.map_or(SignedDuration::ZERO, |entry| {
-        let cached_for = context.instant.saturating_duration_since(entry.received).as_secs();
+        let cached_for = context.elapsed_since(entry.received).as_secs();
         time.duration_since(context.now) + SignedDuration::from_secs(cached_for.cast_signed())
     })
 }
