@@ -75,7 +75,7 @@ async fn route_to(
             set_neighbour(host.handle(), index, *address, mac).await?;
         }
         let width = host_prefix(*address);
-        let mut route = RouteMessageBuilder::<IpAddr>::new()
+        let mut route = RouteMessageBuilder::<IpAddr>::new_static()
             .destination_prefix(*address, width)
             .output_interface(index)
             .scope(RouteScope::Link)
@@ -193,20 +193,20 @@ async fn configure_pod_side(namespace: &Path, addresses: &[IpAddr]) -> Result<Op
     if addresses.iter().any(IpAddr::is_ipv4) {
         let gateway = IpAddr::V4(GATEWAY);
         set_neighbour(&pod, index, gateway, &HOST_MAC).await?;
-        let link = RouteMessageBuilder::<IpAddr>::new()
+        let link = RouteMessageBuilder::<IpAddr>::new_static()
             .destination_prefix(gateway, 32)
             .output_interface(index)
             .scope(RouteScope::Link)
             .build();
         pod.route().replace(link).execute().await?;
-        let everywhere = RouteMessageBuilder::<IpAddr>::new().destination_prefix(Ipv4Addr::UNSPECIFIED.into(), 0);
+        let everywhere = RouteMessageBuilder::<IpAddr>::new_static().destination_prefix(Ipv4Addr::UNSPECIFIED.into(), 0);
         let default = everywhere.gateway(gateway).output_interface(index).build();
         pod.route().replace(default).execute().await?;
     }
     let mut mac = None;
     if addresses.iter().any(IpAddr::is_ipv6) {
         set_neighbour(&pod, index, GATEWAY_V6.into(), &HOST_MAC).await?;
-        let default = RouteMessageBuilder::<Ipv6Addr>::new().gateway(GATEWAY_V6).output_interface(index).build();
+        let default = RouteMessageBuilder::<Ipv6Addr>::new_static().gateway(GATEWAY_V6).output_interface(index).build();
         pod.route().replace(default).execute().await?;
         let link = pod.link().dump().match_ifindex(index).execute().try_next().await?;
         mac = link.into_iter().flat_map(|link| link.attributes).find_map(|attribute| match attribute {
