@@ -172,10 +172,7 @@ async fn serve(
     let (dir, stop) = (&args.dir, restart.stop());
     let pki = dir.join("pki");
     let keys = Arc::new(Keys::open(&pki)?);
-    let valid = certificates::renew(master, &keys, &pki).unwrap_or_else(|error| {
-        tracing::warn!(error = format!("{error:#}"), "this master's certificates cannot be renewed");
-        Validity::NEVER
-    });
+    let valid = renew_certificates(master, &keys, &pki);
     let listener = listen(master).await?;
     let store = match start_store(args, master, &keys).await? {
         Ok(store) => store,
@@ -239,6 +236,14 @@ async fn serve(
     parts.cancel();
     finish(tasks, &api).await;
     stop_store(dir, &store, ended).await
+}
+
+/// A master starts even if its certificates cannot be renewed.
+fn renew_certificates(master: &Master, keys: &Keys, pki: &Path) -> Validity {
+    certificates::renew(master, keys, pki).unwrap_or_else(|error| {
+        tracing::warn!(error = format!("{error:#}"), "this master's certificates cannot be renewed");
+        Validity::NEVER
+    })
 }
 
 /// A restored copy looks dead to the nodes of its original. A refusal with a reason would tell them that they are deleted.

@@ -262,7 +262,9 @@ async fn delete(host: &Host, route: RouteMessage) -> Result<(), NetworkError> {
 }
 
 fn to(cidr: Cidr) -> RouteMessageBuilder<IpAddr> {
-    RouteMessageBuilder::<IpAddr>::new_static().destination_prefix(cidr.network(), cidr.prefix()).protocol(ROUTE_PROTOCOL)
+    RouteMessageBuilder::<IpAddr>::new_static()
+        .destination_prefix(cidr.network(), cidr.prefix())
+        .protocol(ROUTE_PROTOCOL)
 }
 
 fn address(found: &RouteAddress) -> Option<IpAddr> {

@@ -199,7 +199,8 @@ async fn configure_pod_side(namespace: &Path, addresses: &[IpAddr]) -> Result<Op
             .scope(RouteScope::Link)
             .build();
         pod.route().replace(link).execute().await?;
-        let everywhere = RouteMessageBuilder::<IpAddr>::new_static().destination_prefix(Ipv4Addr::UNSPECIFIED.into(), 0);
+        let everywhere =
+            RouteMessageBuilder::<IpAddr>::new_static().destination_prefix(Ipv4Addr::UNSPECIFIED.into(), 0);
         let default = everywhere.gateway(gateway).output_interface(index).build();
         pod.route().replace(default).execute().await?;
     }

@@ -68,7 +68,8 @@ async fn uplink() {
     netlink::set_up(&handle, "lo").await.unwrap();
     let index = netlink::set_up(&handle, "up0").await.unwrap();
     handle.address().add_ip(index, NODE.parse().unwrap(), 24).execute().await.unwrap();
-    let route = rtnetlink::RouteMessageBuilder::<Ipv4Addr>::new_static().gateway(Ipv4Addr::new(192, 168, 77, 254)).build();
+    let route =
+        rtnetlink::RouteMessageBuilder::<Ipv4Addr>::new_static().gateway(Ipv4Addr::new(192, 168, 77, 254)).build();
     handle.route().add(route).execute().await.unwrap();
     sh(&format!("ip addr add {NODE_V6}/64 dev up0 nodad; ip route add default via fd77::fe"));
 }
