@@ -19,6 +19,9 @@ pub enum Error {
     /// Its syntax is wrong.
     #[error("it is not YAML: {0}")]
     Syntax(FileError),
+    /// Another document begins at this line.
+    #[error("line {0}: a second YAML document, which kubectl would ignore: merge it into the first, or remove it")]
+    SecondDocument(usize),
     /// It is some other document.
     #[error("it must be a mapping with clusters, users, contexts and current-context")]
     NotAMapping,
@@ -29,10 +32,13 @@ pub enum Error {
 
 /// Parses YAML or JSON. An empty text is a kubeconfig without entries.
 pub fn parse(text: &str) -> Result<Kubeconfig, Error> {
-    if yaml::file::split(text).iter().all(|document| document.content_line.is_none()) {
-        return Ok(Kubeconfig::default());
+    let mut documents = yaml::file::split(text).into_iter().filter(|document| document.content_line.is_some());
+    let Some(document) = documents.next() else { return Ok(Kubeconfig::default()) };
+    if let Some(line) = documents.next().and_then(|second| second.content_line) {
+        return Err(Error::SecondDocument(line));
     }
-    let json = yaml::to_json(text).map_err(|error| Error::Syntax(error.into()))?;
+
+    let json = yaml::to_json(&document.text_in_place()).map_err(|error| Error::Syntax(error.into()))?;
     let mut file: Value = serde_json::from_slice(&json).map_err(|_| Error::NotAMapping)?;
 
     remove_empty_fields(&mut file);
@@ -64,6 +70,13 @@ fn remove_empty_fields(value: &mut Value) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn empty_documents_are_ignored_and_a_second_one_is_refused() {
+        let file = parse("# generated\n---\ncurrent-context: a\n---\n# the end\n").unwrap();
+        assert_eq!(file.current_context.as_deref(), Some("a"));
+        assert!(matches!(parse("current-context: a\n---\nusers: []\n"), Err(Error::SecondDocument(3))));
+    }
 
     #[test]
     fn an_incomplete_file_is_read_as_kubectl_reads_it() {
