@@ -77,6 +77,7 @@ fn options(depth: usize) -> serde_saphyr::Options {
         legacy_octal_numbers: true,
         budget: serde_saphyr::budget! {
             max_depth: depth,
+            max_nodes: crate::size::VALUES_MAX,
             max_total_scalar_bytes: JSON_BYTES_MAX,
             max_recorded_anchor_bytes: JSON_BYTES_MAX,
             // Charts use one anchor hundreds of times.

@@ -30,6 +30,8 @@ pub fn read<T: DeserializeOwned>(text: &str) -> Result<T, FileError> {
 pub fn read_with<'a, S: DeserializeSeed<'a>>(text: &'a str, seed: S) -> Result<S::Value, FileError> {
     let mut options = super::options(super::SHALLOW);
     options.duplicate_keys = DuplicateKeyPolicy::Error;
+    // Templates often quote every value, also a port or a switch.
+    options.coerce_quoted_scalars = true;
 
     let mut track = serde_path_to_error::Track::new();
     let result = serde_saphyr::with_deserializer_from_str_with_options(text, options, |yaml| {
@@ -171,6 +173,9 @@ mod tests {
         let file: File = read("\u{feff}mode: 0755\r\nswitch: on\r\nobject: {mode: 0755, switch: yes}\r\n").unwrap();
         assert!(file.mode == 0o755 && file.switch && file.count.is_none() && file.share == 0.0 && file.inner.is_none());
         assert_eq!(file.object, json!({"mode": 0o755, "switch": true}));
+
+        let file: File = read("mode: \"80\"\nswitch: 'true'\nobject: \"80\"").unwrap();
+        assert!(file.mode == 80 && file.switch && file.object == "80");
     }
 
     #[test]
@@ -203,7 +208,7 @@ mod tests {
             ("name: [secret]", "line 1: name: write one value"),
             ("name:", "line 1: name: null is not allowed"),
             ("object: 12e456", "line 1: object: it looks like an infinite number: put it in quotes"),
-            ("name: secret\nnmae: a", "line 2: nmae: unknown field `nmae`, expected one of name"),
+            ("name: secret\nnmae: a", "line 2: nmae: unknown field `nmae`, expected one of `name`"),
             ("name: secret\n  mode: [", "line 2: "),
         ] {
             let error = read::<File>(text).unwrap_err().to_string();
