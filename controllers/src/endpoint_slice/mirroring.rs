@@ -189,7 +189,7 @@ mod tests {
 ---
 apiVersion: v1
 kind: Endpoints
-metadata: {name: db, namespace: a, uid: e1, labels: {team: x}, annotations: {event: kept}}
+metadata: {name: db, namespace: a, uid: e1, labels: {team: x}, annotations: {note: kept}}
 subsets:
 - addresses: [{ip: 192.0.2.1}, {ip: '2001:db8::1'}, {ip: 192.0.2.1}]
   notReadyAddresses: [{ip: 192.0.2.2}]

@@ -95,7 +95,8 @@ fn it_says_what_it_left_out_and_fails_when_it_cannot_tell() {
 #[test]
 fn a_warning_in_the_unit_tests_that_were_built_fails_it() {
     let checkout = committed();
-    checkout.sh("cp given/no-warnings tools/build && git commit -qam second && git branch -f main");
+    checkout.write("docs/page.md", "");
+    checkout.sh("cp given/no-warnings tools/build && git add . && git commit -qm second && git branch -f main");
     checkout.write("base/src/lib.rs", "pub fn one() -> u8 {\n    1\n}\n");
     contains(&checkout.make(&["check"]).unwrap(), &["Passed"]);
 

@@ -340,7 +340,7 @@ configs:
     fn mistakes_are_named_without_quoting_credentials() {
         for (text, expected) in [
             ("mirror: {}", "mirrors"),
-            ("mirrors: {a.test: {endpoints: [b]}}", "endpoint,"),
+            ("mirrors: {a.test: {endpoints: [b]}}", "`endpoint` or"),
             ("mirrors: {'https://a.test': {}}", "without a scheme"),
             ("mirrors: {'*.test': {}}", "HOST:PORT"),
             ("mirrors: {a.test: {endpoint: ['ftp://b']}}", "https://HOST"),
