@@ -6,12 +6,19 @@
 
 use std::sync::Arc;
 
-use api::{kind::Kind, status::Status};
+use api::{
+    kind::Kind,
+    status::{Grouped, Status},
+};
 use apimachinery::{Object, stored::StoredObject, validation::Errors};
 
 use crate::{
-    access::authentication::service_account::TokenKeys, config::Config, error::Result, registry::storage::Storage,
-    request::user::UserInfo, response::warnings::Warnings,
+    access::{authentication::service_account::TokenKeys, authorization::Attributes},
+    config::Config,
+    error::{Error, Result},
+    registry::storage::Storage,
+    request::user::UserInfo,
+    response::warnings::Warnings,
 };
 
 pub(crate) mod certificates;
@@ -126,9 +133,37 @@ impl Change<'_> {
         self.subresource.is_empty() && kind.group == group && kind.plural == plural
     }
 
+    /// True when an object of this resource is created.
+    fn creates(&self, group: &str, plural: &str) -> bool {
+        self.operation == Operation::Create && self.is(group, plural)
+    }
+
     /// True when a part of an object of the core group is written.
     pub(crate) fn is_part(&self, plural: &str, subresource: &str) -> bool {
         self.subresource == subresource && self.kind.group.is_empty() && self.kind.plural == plural
+    }
+
+    /// Whether the caller has a verb on an object. An empty namespace is the whole cluster.
+    fn allows(&self, verb: &str, group: &str, resource: &str, namespace: &str, name: &str) -> bool {
+        let request = Attributes { verb, is_resource: true, group, namespace, resource, name, ..Attributes::default() };
+        self.authorizer.allows(self.user, &request)
+    }
+
+    /// A 403 for the object with this name.
+    fn forbidden(&self, name: &str, why: &str) -> Error {
+        Status::forbidden(self.kind.resource(), name, why).into()
+    }
+
+    /// A namespace, or a 404. Absence is believed only after a barrier.
+    async fn require_namespace(&self, name: &str) -> Result<Arc<StoredObject>> {
+        if let Some(namespace) = self.storage.local_namespace(name)? {
+            return Ok(namespace);
+        }
+        self.storage.barrier().await?;
+        Ok(self
+            .storage
+            .local_namespace(name)?
+            .ok_or_else(|| Status::not_found(Grouped::new("", "namespaces"), name))?)
     }
 
     /// Refuses the object as invalid if there are errors.

@@ -2,10 +2,7 @@
 //!
 //! Upstream's plugins CertificateApproval, CertificateSigning, CertificateSubjectRestriction and ClusterTrustBundleAttest.
 
-use api::{
-    groups::certificates::v1::{certificate_signing_request as request, cluster_trust_bundle as bundle},
-    status::{Grouped, Status},
-};
+use api::groups::certificates::v1::{certificate_signing_request as request, cluster_trust_bundle as bundle};
 use apimachinery::{
     Object,
     validation::{Errors, Path},
@@ -18,7 +15,7 @@ use x509_parser::{
 };
 
 use super::{Change, Operation};
-use crate::{access::authorization::Attributes, error::Result, request::user::MASTERS};
+use crate::{error::Result, request::user::MASTERS};
 
 mod pod_certificate;
 
@@ -118,11 +115,7 @@ fn signer_of(object: &Object) -> &str {
 /// Whether the caller has the verb on the signer, or on all signers of its domain.
 fn is_allowed(change: &Change<'_>, signer: &str, verb: &str) -> bool {
     let domain = format!("{}/*", signer.split('/').next().unwrap_or_default());
-    [signer, &domain].into_iter().any(|name| {
-        let asked =
-            Attributes { verb, is_resource: true, group: GROUP, resource: "signers", name, ..Attributes::default() };
-        change.authorizer.allows(change.user, &asked)
-    })
+    [signer, &domain].into_iter().any(|name| change.allows(verb, GROUP, "signers", "", name))
 }
 
 fn require(change: &Change<'_>, object: &Object, verb: &str, deed: &str) -> Result<()> {
@@ -130,11 +123,7 @@ fn require(change: &Change<'_>, object: &Object, verb: &str, deed: &str) -> Resu
     if is_allowed(change, signer, verb) {
         return Ok(());
     }
-    forbidden(change, object, &format!("user not permitted to {deed} signerName \"{signer}\""))
-}
-
-fn forbidden(change: &Change<'_>, object: &Object, why: &str) -> Result<()> {
-    Err(Status::forbidden(Grouped::new(GROUP, change.kind.plural), object.name(), why).into())
+    Err(change.forbidden(object.name(), &format!("user not permitted to {deed} signerName \"{signer}\"")))
 }
 
 /// A request is signed by the key it is for, and nobody asks to be one of the masters.
@@ -163,11 +152,12 @@ fn check_request(change: &Change<'_>, object: &Object) -> Result<()> {
         return Ok(());
     }
     if organizations.iter().any(Result::is_err) {
-        return forbidden(change, object, "an organization in the subject cannot be read: encode it as UTF8String");
+        let why = "an organization in the subject cannot be read: encode it as UTF8String";
+        return Err(change.forbidden(object.name(), why));
     }
     if organizations.iter().flatten().any(|name| name == MASTERS) {
         let why = format!("use of {CLIENT_SIGNER} signer with {MASTERS} group is not allowed");
-        return forbidden(change, object, &why);
+        return Err(change.forbidden(object.name(), &why));
     }
     Ok(())
 }

@@ -9,7 +9,7 @@ use apimachinery::{
 };
 use corefile::{CONFIG_MAP, Config, NAMESPACE};
 
-use super::{Change, Operation};
+use super::Change;
 
 pub(super) fn warn(change: &Change<'_>, object: &Object) {
     if change.namespace != NAMESPACE {
@@ -17,7 +17,7 @@ pub(super) fn warn(change: &Change<'_>, object: &Object) {
     }
     match change.config.admission.is_dns_disabled {
         false if change.is("", "configmaps") => config_map(change, ConfigMap::of(object)),
-        true if change.is("", "services") && change.operation == Operation::Create => service(change, object),
+        true if change.creates("", "services") => service(change, object),
         _ => {}
     }
 }

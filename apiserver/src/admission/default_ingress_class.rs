@@ -9,13 +9,13 @@ use apimachinery::{
     },
 };
 
-use super::{Change, Operation, default_class};
+use super::{Change, default_class};
 use crate::error::Result;
 
 const GROUP: &str = "networking.k8s.io";
 
 pub(super) fn admit(change: &Change<'_>, ingress: &mut Object) -> Result<()> {
-    if !change.is(GROUP, "ingresses") || change.operation != Operation::Create {
+    if !change.creates(GROUP, "ingresses") {
         return Ok(());
     }
     if named(Ingress::like(&*ingress)).is_none()

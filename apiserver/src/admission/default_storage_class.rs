@@ -7,11 +7,11 @@ use apimachinery::{
     view::{View as _, core::v1::PersistentVolumeClaim, storage::v1::StorageClass},
 };
 
-use super::{Change, Operation, default_class};
+use super::{Change, default_class};
 use crate::error::Result;
 
 pub(super) fn admit(change: &Change<'_>, claim: &mut Object) -> Result<()> {
-    if !change.is("", "persistentvolumeclaims") || change.operation != Operation::Create {
+    if !change.creates("", "persistentvolumeclaims") {
         return Ok(());
     }
     // An empty name is a word of its own: no class at all.

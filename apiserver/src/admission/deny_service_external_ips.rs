@@ -1,6 +1,5 @@
 //! DenyServiceExternalIPs: no Service gets an external IP that it does not have already. It is off by default.
 
-use api::status::Status;
 use apimachinery::{
     Object,
     view::{View as _, core::v1::Service},
@@ -18,5 +17,5 @@ pub(super) fn admit(change: &Change<'_>, service: &Object) -> Result<()> {
         return Ok(());
     }
     let why = "Use of external IPs is denied by admission control";
-    Err(Status::forbidden(change.kind.resource(), service.name(), why).into())
+    Err(change.forbidden(service.name(), why))
 }

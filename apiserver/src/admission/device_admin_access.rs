@@ -9,23 +9,22 @@ use apimachinery::{
     },
 };
 
-use super::{Change, Operation};
+use super::Change;
 use crate::error::Result;
 
 const GROUP: &str = "resource.k8s.io";
 const LABEL: &str = "resource.kubernetes.io/admin-access";
 
 pub(super) async fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
-    let spec = if change.is(GROUP, "resourceclaims") {
+    // What is asked for never changes.
+    let spec = if change.creates(GROUP, "resourceclaims") {
         ResourceClaim::like(object).spec()
-    } else if change.is(GROUP, "resourceclaimtemplates") {
+    } else if change.creates(GROUP, "resourceclaimtemplates") {
         ResourceClaimTemplate::like(object).spec().spec()
     } else {
         return Ok(());
     };
-    // What is asked for never changes.
-    let asked = spec.devices().requests().iter().position(asks);
-    let Some(index) = asked.filter(|_| change.operation == Operation::Create) else { return Ok(()) };
+    let Some(index) = spec.devices().requests().iter().position(asks) else { return Ok(()) };
     let namespace = change.find("", "namespaces", "", change.namespace).await?;
     if namespace.is_some_and(|namespace| namespace.header().label(LABEL) == Some("true")) {
         return Ok(());

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 
-use api::status::{Grouped, Status};
 use apimachinery::{
     Object,
     quantity::Quantity,
@@ -19,7 +18,7 @@ use kontiki_api::{
     volume_backup::{parse_every, parse_max_pause},
 };
 
-use super::{Change, Operation};
+use super::Change;
 use crate::error::Result;
 
 const RESTORED_CLAIMS_MAX: usize = 500;
@@ -58,7 +57,7 @@ apimachinery::view! {
 
 pub(super) async fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
     let mut errors = Errors::default();
-    if change.is("apiextensions.k8s.io", "customresourcedefinitions") && change.operation == Operation::Create {
+    if change.creates("apiextensions.k8s.io", "customresourcedefinitions") {
         let spec = CustomResourceDefinition::like(object).spec();
         if is_built_in(spec.group(), spec.names().plural()) {
             errors.invalid(&Path::SPEC.field("group"), GROUP, "has this kind built in: use your own group");
@@ -80,7 +79,7 @@ async fn require_feature_level(change: &Change<'_>) -> Result<()> {
     }
 
     let why = "the cluster's data is at an old feature level until every master runs this version: start, upgrade or remove the others";
-    Err(Status::forbidden(Grouped::new(GROUP, change.kind.plural), change.name, why).into())
+    Err(change.forbidden(change.name, why))
 }
 
 fn check(change: &Change<'_>, object: &Object, errors: &mut Errors) {

@@ -1,6 +1,5 @@
 //! LimitRanger: applies a namespace's default requests and limits to pods, and enforces its ranges on pods and claims.
 
-use api::status::{Grouped, Status};
 use apimachinery::{
     Object, Struct,
     quantity::Quantity,
@@ -40,7 +39,7 @@ fn concerns(change: &Change<'_>) -> bool {
 
 /// Gives containers what they do not ask for.
 pub(super) fn mutate(change: &Change<'_>, pod: &mut Object) -> Result<()> {
-    if !change.is("", "pods") || change.operation != Operation::Create {
+    if !change.creates("", "pods") {
         return Ok(());
     }
     let (mut requests, mut given) = (Amounts::new(), Amounts::new());
@@ -103,8 +102,7 @@ pub(super) fn validate(change: &Change<'_>, object: &Object) -> Result<()> {
         [one] => one.clone(),
         many => format!("[{}]", many.join(", ")),
     };
-    let resource = Grouped::new(change.kind.group, change.kind.plural);
-    Err(Status::forbidden(resource, object.name(), &why).into())
+    Err(change.forbidden(object.name(), &why))
 }
 
 fn pod(limits: &[LimitRangeItem<'_>], pod: &Object) -> Vec<String> {

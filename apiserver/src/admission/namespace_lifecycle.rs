@@ -1,6 +1,6 @@
 //! NamespaceLifecycle: rejects creation in a missing or Terminating namespace, and deletion of system namespaces.
 
-use api::status::{Grouped, Status};
+use api::status::Status;
 
 use super::{Change, Operation};
 use crate::error::Result;
@@ -9,9 +9,8 @@ use crate::error::Result;
 pub(crate) const IMMORTAL: [&str; 4] = ["default", "kube-system", "kube-public", "kube-node-lease"];
 
 pub(super) async fn admit(change: &Change<'_>) -> Result<()> {
-    let resource = Grouped::new(change.kind.group, change.kind.plural);
     if change.is("", "namespaces") && change.operation == Operation::Delete && IMMORTAL.contains(&change.name) {
-        return Err(Status::forbidden(resource, change.name, "this namespace may not be deleted").into());
+        return Err(change.forbidden(change.name, "this namespace may not be deleted"));
     }
     if change.operation != Operation::Create || change.namespace.is_empty() || change.kind.plural == "namespaces" {
         return Ok(());
@@ -20,16 +19,8 @@ pub(super) async fn admit(change: &Change<'_>) -> Result<()> {
     if change.kind.plural == "localsubjectaccessreviews" {
         return Ok(());
     }
-    let mut found = change.storage.local_namespace(change.namespace)?;
-    if found.is_none() {
-        change.storage.barrier().await?;
-        found = change.storage.local_namespace(change.namespace)?;
+    if change.require_namespace(change.namespace).await?.header().deleting {
+        return Err(Status::namespace_terminating(change.kind.resource(), change.name, change.namespace).into());
     }
-    match found {
-        None => Err(Status::not_found(Grouped::new("", "namespaces"), change.namespace).into()),
-        Some(namespace) if namespace.header().deleting => {
-            Err(Status::namespace_terminating(resource, change.name, change.namespace).into())
-        }
-        Some(_) => Ok(()),
-    }
+    Ok(())
 }

@@ -1,7 +1,7 @@
 //! Guards what the network between nodes is built from: the cluster's setting, and each Node's keys and pod CIDRs. Kubernetes has
 //! no such plugin.
 
-use api::status::{Grouped, Status};
+use api::status::Status;
 use apimachinery::{
     Object,
     cidr::Cidr,
@@ -16,7 +16,7 @@ use kontiki_api::node_network::{CONFIG_MAP, NAMESPACE, PublicKey, RECORD, Record
 
 use super::Change;
 use crate::{
-    error::{Error, Result},
+    error::Result,
     registry::storage::{object_of, part_of},
 };
 
@@ -74,7 +74,9 @@ async fn keys(change: &Change<'_>, node: &Object) -> Result<()> {
         let owns = |other: &StoredObject| Ok(has_key(object_of(other, Node::TYPE)?.annotation(RECORD), key));
         if let Some(owner) = find_other(change, node, &key.to_string()[..KEY_PREFIX_LENGTH], owns)? {
             let fix = "each node needs its own, so do not copy an agent's directory or a Node's annotations";
-            return Err(refuse(node, &format!("the WireGuard key {key} belongs to node \"{owner}\": {fix}")));
+            return Err(
+                change.forbidden(node.name(), &format!("the WireGuard key {key} belongs to node \"{owner}\": {fix}"))
+            );
         }
     }
     Ok(())
@@ -117,12 +119,14 @@ pub(super) async fn pod_cidrs(change: &Change<'_>, node: &Object) -> Result<()> 
             Ok(texts.any(|text| text.parse::<Cidr>().is_ok_and(|theirs| theirs.overlaps(range))))
         };
         if let Some(owner) = find_other(change, node, "\"podCIDRs\"", overlaps)? {
-            return Err(refuse(node, &format!("the pod CIDR {range} overlaps that of node \"{owner}\": {fix}")));
+            return Err(change
+                .forbidden(node.name(), &format!("the pod CIDR {range} overlaps that of node \"{owner}\": {fix}")));
         }
         // Other nodes would route it to this one, and with encryption drop its packets on their own links.
         let pods = &change.config.admission.pod_cidrs;
         if !pods.is_empty() && !pods.iter().any(|all| all.strictly_contains(range)) {
-            return Err(refuse(node, &format!("the pod CIDR {range} is not a part of the cluster's range: {fix}")));
+            return Err(change
+                .forbidden(node.name(), &format!("the pod CIDR {range} is not a part of the cluster's range: {fix}")));
         }
     }
     Ok(())
@@ -142,8 +146,4 @@ fn find_other(
         }
     }
     Ok(None)
-}
-
-fn refuse(node: &Object, why: &str) -> Error {
-    Status::forbidden(Grouped::new("", "nodes"), node.name(), why).into()
 }

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use api::status::{Grouped, Status};
 use apimachinery::{
     Object,
     view::{
@@ -62,7 +61,7 @@ pub(super) fn admit(change: &Change<'_>, object: Option<&Object>) -> Result<()> 
         ("coordination.k8s.io", "leases") => {
             let name = object.map_or(change.name, Object::name);
             let own = name == node && change.namespace == LEASE_NAMESPACE;
-            own.then_some(()).ok_or_else(|| refuse(change, "can only access its own lease"))
+            require(change, own, format_args!("can only access its own lease"))
         }
         (kontiki_api::GROUP, "nodestorages") => {
             let is_own = object.map_or(change.name, Object::name) == node;
@@ -72,8 +71,7 @@ pub(super) fn admit(change: &Change<'_>, object: Option<&Object>) -> Result<()> 
         }
         ("storage.k8s.io", "csinodes") => {
             let own = object.map_or(change.name, Object::name) == node;
-            own.then_some(())
-                .ok_or_else(|| refuse(change, "can only access CSINode with the same name as the requesting node"))
+            require(change, own, format_args!("can only access CSINode with the same name as the requesting node"))
         }
         _ => Ok(()),
     }
@@ -94,15 +92,10 @@ fn own_node(change: &Change<'_>, object: Option<&Object>, node: &str) -> Result<
         return Err(refuse(change, &format!("node \"{node}\" is not allowed to set configSource")));
     }
     let forbidden = forbidden_labels(new.metadata().labels(), old.metadata().labels()).join(", ");
+    let deed = if old.is_set() { "modify labels" } else { "set the following labels" };
+    require(change, forbidden.is_empty(), format_args!("is not allowed to {deed}: {forbidden}"))?;
     if !old.is_set() {
-        return if forbidden.is_empty() {
-            Ok(())
-        } else {
-            Err(refuse(change, &format!("is not allowed to set the following labels: {forbidden}")))
-        };
-    }
-    if !forbidden.is_empty() {
-        return Err(refuse(change, &format!("is not allowed to modify labels: {forbidden}")));
+        return Ok(());
     }
     for (what, is_same) in [
         ("taints", new.spec().taints().iter().eq(old.spec().taints())),
@@ -147,7 +140,7 @@ fn require(change: &Change<'_>, holds: bool, why: std::fmt::Arguments<'_>) -> Re
 }
 
 fn refuse(change: &Change<'_>, why: &str) -> Error {
-    Status::forbidden(Grouped::new(change.kind.group, change.kind.plural), change.name, why).into()
+    change.forbidden(change.name, why)
 }
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! PersistentVolumeClaimResize: a claim can grow only if its storage class allows expansion.
 
-use api::status::{Grouped, Status};
 use apimachinery::{
     Object,
     facts::class::storage_class_of,
@@ -21,8 +20,7 @@ pub(super) async fn admit(change: &Change<'_>, claim: &Object) -> Result<()> {
     if size(new) <= size(old) {
         return Ok(());
     }
-    let refuse =
-        |why: &str| Err(Status::forbidden(Grouped::new("", "persistentvolumeclaims"), claim.name(), why).into());
+    let refuse = |why: &str| Err(change.forbidden(claim.name(), why));
     if old.status().phase() != "Bound" {
         return refuse("Only bound persistent volume claims can be expanded");
     }

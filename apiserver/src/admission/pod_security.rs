@@ -86,7 +86,7 @@ fn minor_version(version: &str) -> Option<u16> {
 /// Refuses pods that dare more than their namespace allows, and warns of those that dare more than it likes.
 pub(super) fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
     if change.is("", "namespaces") {
-        labels(object, change.old)?;
+        change.refuse_invalid(object, &check_labels(object, change.old))?;
         return warn_about_existing_pods(change, object);
     }
     let is_pod = change.is("", "pods") || change.is_part("pods", "ephemeralcontainers");
@@ -110,24 +110,24 @@ pub(super) fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
         let (level, version) = enforce.unwrap_or((Level::Privileged, "latest"));
         change.annotations.add(|| (format!("{PREFIX}enforce-policy"), format!("{}:{version}", level.name())));
     }
-    let audit = if change.annotations.is_audited() { wanted(AUDIT) } else { None };
-    if let Some((level, version)) = audit
-        && let Some(violations) = checks::violations(level, version, pod)
+    let violated = |policy: Option<(Level, &str)>| {
+        let (level, version) = policy?;
+        let violations = checks::violations(level, version, pod)?;
+        Some(format!("PodSecurity \"{}:{version}\": {violations}", level.name()))
+    };
+    if change.annotations.is_audited()
+        && let Some(standard) = violated(wanted(AUDIT))
     {
-        let text = format!("would violate PodSecurity \"{}:{version}\": {violations}", level.name());
-        change.annotations.add(|| (format!("{PREFIX}audit-violations"), text));
+        change.annotations.add(|| (format!("{PREFIX}audit-violations"), format!("would violate {standard}")));
     }
-    if let Some((level, version)) = enforce
-        && let Some(violations) = checks::violations(level, version, pod)
-    {
-        let why = format!("violates PodSecurity \"{}:{version}\": {violations}", level.name());
-        return Err(Status::forbidden(Grouped::new("", "pods"), object.name(), &why).into());
+    if let Some(standard) = violated(enforce) {
+        return Err(change.forbidden(object.name(), &format!("violates {standard}")));
     }
     // The pod has just passed what is enforced.
-    if let Some((level, version)) = warn.filter(|_| warn != enforce)
-        && let Some(violations) = checks::violations(level, version, pod)
+    if warn != enforce
+        && let Some(standard) = violated(warn)
     {
-        change.warnings.add(format!("would violate PodSecurity \"{}:{version}\": {violations}", level.name()));
+        change.warnings.add(format!("would violate {standard}"));
     }
     Ok(())
 }
@@ -198,7 +198,7 @@ fn matters(new: &Object, old: Option<&Object>) -> bool {
 }
 
 /// The labels of a namespace must be readable. A version that is already stored blocks no update, and counts as `latest`.
-fn labels(namespace: &Object, old: Option<&Object>) -> Result<()> {
+fn check_labels(namespace: &Object, old: Option<&Object>) -> Errors {
     let mut errors = Errors::default();
     let path = Path::METADATA.field("labels");
     for mode in [ENFORCE, AUDIT, WARN] {
@@ -217,8 +217,5 @@ fn labels(namespace: &Object, old: Option<&Object>) -> Result<()> {
             errors.invalid(&path.key(&key), version, "must be \"latest\" or \"v1.x\"");
         }
     }
-    if errors.is_empty() {
-        return Ok(());
-    }
-    Err(Status::invalid(Grouped::new("", "Namespace"), namespace.name(), &errors).into())
+    errors
 }

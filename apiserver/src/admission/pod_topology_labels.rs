@@ -5,14 +5,14 @@ use apimachinery::{
     view::{Unstructured, View as _, core::v1::Pod},
 };
 
-use super::{Change, Operation};
+use super::Change;
 use crate::registry::storage::Storage;
 
 const LABELS: [&str; 2] = ["topology.kubernetes.io/region", "topology.kubernetes.io/zone"];
 
 /// For a pod that is created with its node.
 pub(super) fn admit(change: &Change<'_>, pod: &mut Object) {
-    if change.is("", "pods") && change.operation == Operation::Create {
+    if change.creates("", "pods") {
         let node = Pod::of(&*pod).spec().node_name().to_owned();
         copy(change.storage, &node, pod);
     }

@@ -14,7 +14,7 @@ use apimachinery::{
 };
 
 use super::{Change, dynamic::hooks::GROUP};
-use crate::{access::authorization::Attributes, error::Result, registry::storage::part_of, request::user::MASTERS};
+use crate::{error::Result, registry::storage::part_of, request::user::MASTERS};
 
 pub(super) async fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
     if change.kind.group != GROUP || !change.subresource.is_empty() || change.user.in_group(MASTERS) {
@@ -60,6 +60,5 @@ fn may_read(change: &Change<'_>, kind: ParamKind<'_>, verb: &str, namespace: &st
         let resource = change.storage.resources().of_kind(group, version, kind.kind());
         (group, resource.map_or("*", |resource| resource.kind.plural))
     });
-    let attributes = Attributes { verb, is_resource: true, group, namespace, resource, name, ..Attributes::default() };
-    change.authorizer.allows(change.user, &attributes)
+    change.allows(verb, group, resource, namespace, name)
 }

@@ -1,19 +1,13 @@
 //! Priority: sets a pod's priority from its class, and allows at most one global default class.
 
-use api::{
-    groups::scheduling::v1::priority_class::SYSTEM,
-    status::{Grouped, Status},
-};
+use api::groups::scheduling::v1::priority_class::SYSTEM;
 use apimachinery::{
     Object,
     view::{View as _, core::v1::Pod, scheduling::v1::PriorityClass},
 };
 
 use super::{Change, Operation};
-use crate::{
-    error::{Error, Result},
-    registry::storage::object_of,
-};
+use crate::{error::Result, registry::storage::object_of};
 
 const GROUP: &str = "scheduling.k8s.io";
 const CLASSES: &str = "priorityclasses";
@@ -71,7 +65,7 @@ async fn create(change: &Change<'_>, pod: &mut Object) -> Result<()> {
         Class::read(PriorityClass::of(&object_of(&stored, PriorityClass::TYPE)?))
     } else {
         let class = Class::of_system(asked);
-        class.ok_or_else(|| refuse(change, pod, &format!("no PriorityClass with name {asked} was found")))?
+        class.ok_or_else(|| change.forbidden(pod.name(), &format!("no PriorityClass with name {asked} was found")))?
     };
     let computed = "priority admission controller computed";
     if let Some(own) = spec.priority().filter(|own| *own != class.value) {
@@ -79,14 +73,14 @@ async fn create(change: &Change<'_>, pod: &mut Object) -> Result<()> {
         let why = format!(
             "the integer value of priority ({own}) must not be provided in pod spec; {computed} {value} from the given PriorityClass name"
         );
-        return Err(refuse(change, pod, &why));
+        return Err(change.forbidden(pod.name(), &why));
     }
     if let Some(own) = spec.preemption_policy().filter(|own| *own != class.preemption) {
         let policy = &class.preemption;
         let why = format!(
             "the string value of PreemptionPolicy ({own}) must not be provided in pod spec; {computed} {policy} from the given PriorityClass name"
         );
-        return Err(refuse(change, pod, &why));
+        return Err(change.forbidden(pod.name(), &why));
     }
     let mut pod = Pod::edit(pod);
     if !class.name.is_empty() {
@@ -124,9 +118,5 @@ pub(super) fn validate(change: &Change<'_>, class: &Object) -> Result<()> {
         return Ok(());
     }
     let why = format!("PriorityClass {other} has already been marked as default. Only one default can exist");
-    Err(Status::forbidden(Grouped::new(GROUP, CLASSES), class.name(), &why).into())
-}
-
-fn refuse(change: &Change<'_>, pod: &Object, why: &str) -> Error {
-    Status::forbidden(Grouped::new(change.kind.group, change.kind.plural), pod.name(), why).into()
+    Err(change.forbidden(class.name(), &why))
 }

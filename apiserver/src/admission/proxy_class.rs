@@ -1,6 +1,5 @@
 //! Checks the classes of the built-in proxies: which nodes get their keys, and who shares an address. Kubernetes has no such plugin.
 
-use api::status::{Grouped, Status};
 use apimachinery::{
     Object,
     facts::class::{SHARED_ADDRESS, shares_address_unmarked},
@@ -73,7 +72,7 @@ pub(super) fn guard_deletion(change: &Change<'_>) -> Result<()> {
         let why = format!(
             "it would come back without {NODES}, and any node could get the TLS keys: remove that annotation first"
         );
-        return Err(Status::forbidden(Grouped::new("networking.k8s.io", "ingressclasses"), old.name(), &why).into());
+        return Err(change.forbidden(old.name(), &why));
     }
     if !change.is("", "services") || change.namespace != "kube-system" {
         return Ok(());
@@ -86,7 +85,7 @@ pub(super) fn guard_deletion(change: &Change<'_>) -> Result<()> {
         let why = format!(
             "it would come back with any free address and for all clients: edit it, or delete IngressClass {name}"
         );
-        return Err(Status::forbidden(Grouped::new("", "services"), old.name(), &why).into());
+        return Err(change.forbidden(old.name(), &why));
     }
     Ok(())
 }

@@ -1,9 +1,7 @@
 //! ResourceQuota: rejects writes that would exceed a namespace's quota. See [`crate::admission::quota`].
 
-use api::status::{Grouped, Status};
 use apimachinery::{
     Object,
-    collect::CollectMap as _,
     view::{View as _, core::v1::Pod},
 };
 
@@ -14,7 +12,7 @@ use crate::{
         resource_list::{self, Amounts},
         scope, usage,
     },
-    error::{Error, Result},
+    error::Result,
     registry::storage::ExtraWrite,
 };
 
@@ -59,19 +57,14 @@ pub(crate) async fn charge(
         };
         let mut used = booked.clone();
         resource_list::add(&mut used, &more);
-        let exceeded = |name: &String| more.contains_key(name) && used.get(name) > hard.get(name);
-        if used.keys().any(exceeded) {
-            let of = |all: &Amounts| {
-                resource_list::text(
-                    &all.iter()
-                        .filter(|(name, _)| exceeded(name))
-                        .map(|(name, amount)| (name.clone(), *amount))
-                        .collect_map(),
-                )
-            };
-            let (name, requested, used, limited) = (&quota.name, of(&more), of(&booked), of(&hard));
+        let mut exceeded = more;
+        exceeded.retain(|name, _| used.get(name) > hard.get(name));
+        if !exceeded.is_empty() {
+            let [requested, used, limited] =
+                [&exceeded, &booked, &hard].map(|all| resource_list::text(&quota::only(all, &exceeded)));
+            let name = &quota.name;
             let why = format!("exceeded quota: {name}, requested: {requested}, used: {used}, limited: {limited}");
-            return Err(refuse(change, object, &why));
+            return Err(change.forbidden(object.name(), &why));
         }
         if let Some(value) = quota.with(&used, change.config.env.now()) {
             sums.push(ExtraWrite { key: quota.key, revision: quota.revision, value });
@@ -115,12 +108,8 @@ pub(super) fn constraints(change: &Change<'_>, object: &Object) -> Result<()> {
         if scope::matches(quota.spec(), change.kind, object)
             && let Some(unsaid) = usage::unsaid(object, &limited)
         {
-            return Err(refuse(change, object, &format!("failed quota: {}: {unsaid}", quota.name)));
+            return Err(change.forbidden(object.name(), &format!("failed quota: {}: {unsaid}", quota.name)));
         }
     }
     Ok(())
-}
-
-fn refuse(change: &Change<'_>, object: &Object, why: &str) -> Error {
-    Status::forbidden(Grouped::new(change.kind.group, change.kind.plural), object.name(), why).into()
 }

@@ -12,11 +12,8 @@ use apimachinery::{
 
 use super::{Change, Operation};
 use crate::{
-    access::authorization::{
-        Attributes,
-        rbac::{Missing, PolicyRule},
-    },
-    error::{Error, Result},
+    access::authorization::rbac::{Missing, PolicyRule},
+    error::Result,
     registry::storage::object_of,
     request::user::MASTERS,
 };
@@ -47,14 +44,14 @@ pub(super) async fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
 
 fn role(change: &Change<'_>, object: &Object) -> Result<()> {
     // As for every other verb, a rule with `resourceNames` does not cover a name that only the body has.
-    if may(change, "escalate", change.kind.plural, change.authorized_name) {
+    if change.allows("escalate", GROUP, change.kind.plural, change.namespace, change.authorized_name) {
         return Ok(());
     }
     holds(change, object, &PolicyRule::of_role(object))?;
     let selects = |role: &Object| !ClusterRole::like(role).aggregation_rule().cluster_role_selectors().is_empty();
     // Who could take the selectors away could keep a role from being tightened.
     if (selects(object) || change.old.is_some_and(selects)) && missing(change, &PolicyRule::everything()).is_some() {
-        return Err(refusal(change, object, "must have cluster-admin privileges to use the aggregationRule"));
+        return Err(change.forbidden(object.name(), "must have cluster-admin privileges to use the aggregationRule"));
     }
     Ok(())
 }
@@ -66,7 +63,7 @@ async fn binding(change: &Change<'_>, object: &Object) -> Result<()> {
         "ClusterRole" => ("clusterroles", ""),
         _ => ("roles", change.namespace),
     };
-    if may(change, "bind", plural, name) {
+    if change.allows("bind", GROUP, plural, change.namespace, name) {
         return Ok(());
     }
     // A role that is not there yet could turn out to allow anything.
@@ -74,14 +71,6 @@ async fn binding(change: &Change<'_>, object: &Object) -> Result<()> {
     let role = role.ok_or_else(|| Status::not_found(Grouped::new(GROUP, plural), name))?;
     let ty = if plural == "roles" { Role::TYPE } else { ClusterRole::TYPE };
     holds(change, object, &PolicyRule::of_role(&object_of(&role, ty)?))
-}
-
-/// Whether the writer may give what they do not hold, with this role.
-fn may(change: &Change<'_>, verb: &str, resource: &str, name: &str) -> bool {
-    let namespace = change.namespace;
-    let asked =
-        Attributes { verb, is_resource: true, group: GROUP, namespace, resource, name, ..Attributes::default() };
-    change.authorizer.allows(change.user, &asked)
 }
 
 fn missing(change: &Change<'_>, rules: &[PolicyRule]) -> Option<Missing> {
@@ -95,7 +84,7 @@ fn holds(change: &Change<'_>, object: &Object, rules: &[PolicyRule]) -> Result<(
         Some(Missing::TooWide) => {
             let why = "checking that the user holds these rules takes more than 10 million comparisons: split the role, \
                        or have it written by a user who may escalate or bind it";
-            return Err(refusal(change, object, why));
+            return Err(change.forbidden(object.name(), why));
         }
     };
     let missing = serde_json::to_string(&missing).unwrap_or_default();
@@ -103,9 +92,5 @@ fn holds(change: &Change<'_>, object: &Object, rules: &[PolicyRule]) -> Result<(
     let why = format!(
         "user \"{user}\" (groups={groups:?}) is attempting to grant RBAC permissions not currently held:\n{missing}"
     );
-    Err(refusal(change, object, &why))
-}
-
-fn refusal(change: &Change<'_>, object: &Object, why: &str) -> Error {
-    Status::forbidden(Grouped::new(GROUP, change.kind.plural), object.name(), why).into()
+    Err(change.forbidden(object.name(), &why))
 }

@@ -1,6 +1,5 @@
 //! RuntimeClass: adds the class's overhead and scheduling constraints to a pod.
 
-use api::status::{Grouped, Status};
 use apimachinery::{
     Object,
     view::{
@@ -10,7 +9,7 @@ use apimachinery::{
     },
 };
 
-use super::{Change, Operation};
+use super::Change;
 use crate::{
     admission::quota::resource_list,
     error::{Error, Result},
@@ -20,19 +19,19 @@ use crate::{
 const GROUP: &str = "node.k8s.io";
 
 pub(super) async fn admit(change: &Change<'_>, pod: &mut Object) -> Result<()> {
-    if !change.is("", "pods") || change.operation != Operation::Create {
+    if !change.creates("", "pods") {
         return Ok(());
     }
     let name = Pod::of(&*pod).spec().runtime_class_name().unwrap_or_default();
     if name.is_empty() || change.storage.resources().get(GROUP, "runtimeclasses").is_none() {
-        return set_overhead(pod, Entries::default()).map_err(|why| refuse(pod, &why));
+        return set_overhead(pod, Entries::default()).map_err(|why| refuse(change, pod, &why));
     }
     let class = change.find(GROUP, "runtimeclasses", "", name).await?;
-    let class = class.ok_or_else(|| refuse(pod, &format!("RuntimeClass \"{name}\" not found")))?;
+    let class = class.ok_or_else(|| refuse(change, pod, &format!("RuntimeClass \"{name}\" not found")))?;
     let class = object_of(&class, RuntimeClass::TYPE)?;
     let class = RuntimeClass::of(&class);
-    set_overhead(pod, class.overhead().pod_fixed()).map_err(|why| refuse(pod, &why))?;
-    set_place(pod, class.scheduling()).map_err(|why| refuse(pod, &why))
+    set_overhead(pod, class.overhead().pod_fixed()).map_err(|why| refuse(change, pod, &why))?;
+    set_place(pod, class.scheduling()).map_err(|why| refuse(change, pod, &why))
 }
 
 /// What the class costs is the class's word alone.
@@ -71,8 +70,8 @@ fn set_place(pod: &mut Object, scheduling: Scheduling<'_>) -> Result<(), String>
     Ok(())
 }
 
-fn refuse(pod: &Object, why: &str) -> Error {
-    Status::forbidden(Grouped::new("", "pods"), pod.name(), &format!("pod rejected: {why}")).into()
+fn refuse(change: &Change<'_>, pod: &Object, why: &str) -> Error {
+    change.forbidden(pod.name(), &format!("pod rejected: {why}"))
 }
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 
 use std::collections::HashSet;
 
-use api::status::{Grouped, Status};
 use apimachinery::{
     Object,
     stored::{Part, StoredObject},
@@ -12,10 +11,10 @@ use apimachinery::{
     },
 };
 
-use super::{Change, Operation};
+use super::Change;
 use crate::{
     access::authorization::node::references::{self, MIRROR},
-    error::{Error, Result},
+    error::Result,
     registry::storage::object_of,
 };
 
@@ -26,7 +25,7 @@ pub(crate) const TOKEN_SECONDS: i64 = 3607;
 const LIMIT: &str = "kubernetes.io/enforce-mountable-secrets";
 
 pub(super) async fn admit(change: &Change<'_>, pod: &mut Object) -> Result<()> {
-    if !change.is("", "pods") || change.operation != Operation::Create {
+    if !change.creates("", "pods") {
         return Ok(());
     }
     if pod.annotation(MIRROR).is_some() {
@@ -55,7 +54,7 @@ pub(super) async fn admit(change: &Change<'_>, pod: &mut Object) -> Result<()> {
 
 /// Keeps a new pod, and the ephemeral containers that join one, to the Secrets of an account that asks for that.
 pub(super) async fn limit_secrets(change: &Change<'_>, pod: &Object) -> Result<()> {
-    let is_new = change.is("", "pods") && change.operation == Operation::Create;
+    let is_new = change.creates("", "pods");
     if !is_new && !change.is_part("pods", "ephemeralcontainers") {
         return Ok(());
     }
@@ -89,7 +88,7 @@ pub(super) async fn limit_secrets(change: &Change<'_>, pod: &Object) -> Result<(
     };
     let why =
         format!("service account {name} has {LIMIT} and does not list the secret {secret:?}: add it to its {list}");
-    Err(Status::forbidden(Grouped::new("", "pods"), change.name, &why).into())
+    Err(change.forbidden(change.name, &why))
 }
 
 /// The first of the `used` names that is neither empty nor `listed`. A tenant can make both lists very long.
@@ -112,7 +111,7 @@ fn check_mirror(change: &Change<'_>, pod: Pod<'_>) -> Result<()> {
     } else {
         return Ok(());
     };
-    Err(Status::forbidden(Grouped::new("", "pods"), change.name, why).into())
+    Err(change.forbidden(change.name, why))
 }
 
 /// A pod may come a moment after its namespace, so absence is believed only after a barrier.
@@ -120,7 +119,7 @@ async fn account(change: &Change<'_>, name: &str) -> Result<StoredObject> {
     change.find("", "serviceaccounts", change.namespace, name).await?.ok_or_else(|| {
         let place = format!("{}/{name}", change.namespace);
         let why = format!("error looking up service account {place}: serviceaccount \"{name}\" not found");
-        Error::from(Status::forbidden(Grouped::new("", "pods"), change.name, &why))
+        change.forbidden(change.name, &why)
     })
 }
 

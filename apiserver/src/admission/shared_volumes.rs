@@ -2,7 +2,6 @@
 //!
 //! A server has many names, and an export many paths, so every inline volume of the class's type is refused.
 
-use api::status::{Grouped, Status};
 use apimachinery::{
     Object,
     view::{View as _, storage::v1::StorageClass},
@@ -36,7 +35,7 @@ pub(super) fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
             volume.name()
         );
         if is_pod {
-            return Err(Status::forbidden(Grouped::new("", "pods"), object.name(), &why).into());
+            return Err(change.forbidden(object.name(), &why));
         }
         change.warnings.add(format!("its pods will be refused, because {why}"));
     }

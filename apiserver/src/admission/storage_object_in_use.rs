@@ -6,7 +6,7 @@ use apimachinery::{
     view::{Unstructured, View as _},
 };
 
-use super::{Change, Operation};
+use super::Change;
 
 const FINALIZERS: &[(&str, &str, &str)] = &[
     ("", "persistentvolumeclaims", "kubernetes.io/pvc-protection"),
@@ -15,10 +15,9 @@ const FINALIZERS: &[(&str, &str, &str)] = &[
 ];
 
 pub(super) fn admit(change: &Change<'_>, object: &mut Object) {
-    if change.operation != Operation::Create {
+    let Some((.., finalizer)) = FINALIZERS.iter().find(|(group, plural, _)| change.creates(group, plural)) else {
         return;
-    }
-    let Some((.., finalizer)) = FINALIZERS.iter().find(|(group, plural, _)| change.is(group, plural)) else { return };
+    };
     if !object.finalizers().any(|present| present == *finalizer) {
         Unstructured::edit(object).metadata().finalizers().push(*finalizer);
     }

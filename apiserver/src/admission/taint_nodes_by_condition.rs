@@ -5,13 +5,13 @@ use apimachinery::{
     view::{View as _, core::v1::Node},
 };
 
-use super::{Change, Operation};
+use super::Change;
 
 const KEY: &str = "node.kubernetes.io/not-ready";
 const EFFECT: &str = "NoSchedule";
 
 pub(super) fn admit(change: &Change<'_>, node: &mut Object) {
-    if change.is("", "nodes") && change.operation == Operation::Create {
+    if change.creates("", "nodes") {
         taint(node);
     }
 }

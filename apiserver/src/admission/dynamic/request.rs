@@ -8,10 +8,7 @@ use std::{
     },
 };
 
-use api::{
-    kind::Kind,
-    status::{Grouped, Status},
-};
+use api::{kind::Kind, status::Status};
 use apimachinery::{Object, stored::StoredObject, view};
 use serde_json::{Map, Value, json};
 
@@ -98,16 +95,11 @@ impl Request<'_> {
 
     /// The request's namespace, if it has one. Absence is believed only after a barrier.
     pub(crate) async fn namespace(&self) -> Result<Option<Arc<StoredObject>>> {
-        let (storage, name) = (self.change.storage, self.namespace_name());
+        let name = self.namespace_name();
         if name.is_empty() {
             return Ok(None);
         }
-        if let Some(namespace) = storage.local_namespace(name)? {
-            return Ok(Some(namespace));
-        }
-        storage.barrier().await?;
-        let namespace = storage.local_namespace(name)?;
-        Ok(Some(namespace.ok_or_else(|| Status::not_found(Grouped::new("", "namespaces"), name))?))
+        self.change.require_namespace(name).await.map(Some)
     }
 
     /// A 403 that names the object.

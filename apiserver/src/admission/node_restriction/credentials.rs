@@ -18,10 +18,7 @@ use x509_parser::{certification_request::X509CertificationRequest, prelude::From
 
 use super::{Change, Operation, require};
 use crate::{
-    access::authorization::{
-        Attributes,
-        node::references::{claim_of, is_mirror, projections},
-    },
+    access::authorization::node::references::{claim_of, is_mirror, projections},
     error::Result,
 };
 
@@ -75,10 +72,7 @@ fn driver_of(change: &Change<'_>, pod: Pod<'_>, volume: Volume<'_>) -> Option<Ob
 
 /// Whether RBAC lets the node ask for `resource`, an audience or a signer, on behalf of a service account.
 fn is_granted(change: &Change<'_>, verb: &str, resource: &str, account: &str) -> bool {
-    let (group, namespace) = (change.kind.group, change.namespace);
-    let asked =
-        Attributes { verb, is_resource: true, group, namespace, resource, name: account, ..Attributes::default() };
-    change.authorizer.allows(change.user, &asked)
+    change.allows(verb, change.kind.group, resource, change.namespace, account)
 }
 
 /// A node asks the kubelet's signers only for its own name.
