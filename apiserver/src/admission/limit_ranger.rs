@@ -1,5 +1,7 @@
 //! LimitRanger: applies a namespace's default requests and limits to pods, and enforces its ranges on pods and claims.
 
+use std::cmp::Ordering;
+
 use apimachinery::{
     Object, Struct,
     quantity::Quantity,
@@ -130,56 +132,33 @@ fn claim(limits: &[LimitRangeItem<'_>], claim: &Object) -> Vec<String> {
     let requests = amounts(PersistentVolumeClaim::of(claim).spec().resources().requests());
     let mut complaints = Vec::new();
     for &limit in limits.iter().filter(|limit| limit.type_() == "PersistentVolumeClaim") {
-        for (name, least) in amounts(limit.min()) {
-            at_least(&name, "PersistentVolumeClaim", least, requests.get(&name), None, &mut complaints);
-        }
-        for (name, most) in amounts(limit.max()) {
-            let maximum = format!("maximum {name} usage per PersistentVolumeClaim is {most}");
-            match requests.get(&name) {
-                None => complaints.push(format!("{maximum}.  No request is specified")),
-                Some(asked) if *asked > most => complaints.push(format!("{maximum}, but request is {asked}")),
-                Some(_) => {}
-            }
+        for beyond in [Ordering::Less, Ordering::Greater] {
+            complaints.extend(outside(limit, beyond, &[("request", &requests)]));
         }
     }
     complaints
 }
 
 fn check(limit: LimitRangeItem<'_>, requests: &Amounts, limits: &Amounts, complaints: &mut Vec<String>) {
-    let kind = limit.type_();
-    for (name, least) in amounts(limit.min()) {
-        at_least(&name, kind, least, requests.get(&name), limits.get(&name), complaints);
-    }
-    for (name, most) in amounts(limit.max()) {
-        let (asked, limited) = (requests.get(&name), limits.get(&name));
-        let maximum = format!("maximum {name} usage per {kind} is {most}");
-        match (limited, asked) {
-            (None, _) => complaints.push(format!("{maximum}.  No limit is specified")),
-            (Some(limited), _) if *limited > most => complaints.push(format!("{maximum}, but limit is {limited}")),
-            (_, Some(asked)) if *asked > most => complaints.push(format!("{maximum}, but request is {asked}")),
-            _ => {}
-        }
-    }
+    complaints.extend(outside(limit, Ordering::Less, &[("request", requests), ("limit", limits)]));
+    complaints.extend(outside(limit, Ordering::Greater, &[("limit", limits), ("request", requests)]));
     for (name, most) in amounts(limit.max_limit_request_ratio()) {
-        ratio(&name, kind, most, requests.get(&name), limits.get(&name), complaints);
+        ratio(&name, limit.type_(), most, requests.get(&name), limits.get(&name), complaints);
     }
 }
 
-fn at_least(
-    name: &str,
-    kind: &str,
-    least: Quantity,
-    asked: Option<&Quantity>,
-    limited: Option<&Quantity>,
-    complaints: &mut Vec<String>,
-) {
-    let minimum = format!("minimum {name} usage per {kind} is {least}");
-    match (asked, limited) {
-        (None, _) => complaints.push(format!("{minimum}.  No request is specified")),
-        (Some(asked), _) if *asked < least => complaints.push(format!("{minimum}, but request is {asked}")),
-        (_, Some(limited)) if *limited < least => complaints.push(format!("{minimum}, but limit is {limited}")),
-        _ => {}
-    }
+/// What lies below the minima (`Less`) or above the maxima (`Greater`). Each bounded resource must be in the first of the `sides`.
+fn outside(limit: LimitRangeItem<'_>, beyond: Ordering, sides: &[(&str, &Amounts)]) -> Vec<String> {
+    let (word, bounds) = if beyond == Ordering::Less { ("minimum", limit.min()) } else { ("maximum", limit.max()) };
+    let complaint = |(name, bound): (String, Quantity)| {
+        let rule = format!("{word} {name} usage per {} is {bound}", limit.type_());
+        sides.iter().enumerate().find_map(|(index, (side, stated))| match stated.get(&name) {
+            None if index == 0 => Some(format!("{rule}.  No {side} is specified")),
+            Some(amount) if amount.cmp(&bound) == beyond => Some(format!("{rule}, but {side} is {amount}")),
+            _ => None,
+        })
+    };
+    amounts(bounds).into_iter().filter_map(complaint).collect()
 }
 
 #[expect(clippy::cast_precision_loss, reason = "a ratio is shown with six digits")]

@@ -113,6 +113,12 @@ impl<'a> Pod<'a> {
         told("container", names.collect())
     }
 
+    /// As [`Self::bad`], but the pod's own context counts too: `pod and container "a"`.
+    fn offenders(&self, bad: impl Fn(SecurityContext<'a>) -> bool) -> Option<String> {
+        let own = bad(self.context()).then(|| "pod".to_owned());
+        own.into_iter().chain(self.bad(bad)).reduce(|pod, containers| format!("{pod} and {containers}"))
+    }
+
     /// Root in a user namespace has no rights on the node, which the standards recognise from 1.35.
     fn may_be_root(&self) -> bool {
         self.minor >= 35 && self.spec.host_users() == Some(false)
@@ -137,11 +143,7 @@ fn quoted<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
 
 /// Complaints about the pod itself and about its containers, as one.
 fn both(pod: Option<String>, containers: Option<String>) -> Option<String> {
-    match (pod, containers) {
-        (None, None) => None,
-        (Some(one), None) | (None, Some(one)) => Some(one),
-        (Some(pod), Some(containers)) => Some(format!("{pod}; {containers}")),
-    }
+    pod.into_iter().chain(containers).reduce(|pod, containers| format!("{pod}; {containers}"))
 }
 
 fn privileged(pod: &Pod<'_>) -> Option<(&'static str, String)> {
@@ -221,9 +223,7 @@ fn host_probes(pod: &Pod<'_>) -> Option<(&'static str, String)> {
 }
 
 fn host_process(pod: &Pod<'_>) -> Option<(&'static str, String)> {
-    let is_set = |context: SecurityContext<'_>| context.windows_options().host_process() == Some(true);
-    let setters = is_set(pod.context()).then(|| "pod".to_owned()).into_iter().chain(pod.bad(is_set));
-    let setters = setters.reduce(|first, second| format!("{first} and {second}"))?;
+    let setters = pod.offenders(|context| context.windows_options().host_process() == Some(true))?;
     Some(("hostProcess", format!("{setters} must not set securityContext.windowsOptions.hostProcess=true")))
 }
 
@@ -250,11 +250,7 @@ fn se_linux(pod: &Pod<'_>) -> Option<(&'static str, String)> {
         let options = context.se_linux_options();
         !is_allowed(options.type_()) || !options.user().is_empty() || !options.role().is_empty()
     };
-    let whole = odd(pod.context()).then(|| "pod".to_owned());
-    let who = match (whole, pod.bad(odd)) {
-        (Some(pod), Some(containers)) => format!("{pod} and {containers}"),
-        (one, other) => one.or(other)?,
-    };
+    let who = pod.offenders(odd)?;
     let contexts = pod.containers().map(Container::security_context).chain([pod.context()]);
     let options: Vec<_> = contexts.map(SecurityContext::se_linux_options).collect();
     let types: BTreeSet<&str> = options.iter().map(|it| it.type_()).filter(|kind| !is_allowed(kind)).collect();
@@ -272,12 +268,6 @@ fn se_linux(pod: &Pod<'_>) -> Option<(&'static str, String)> {
     Some(("seLinuxOptions", format!("{who} set forbidden securityContext.seLinuxOptions: {}", what.join("; "))))
 }
 
-/// The pod and the containers whose profile is `Unconfined`, as a message names them.
-fn unconfined(pod: &Pod<'_>, profile: fn(SecurityContext<'_>) -> &str) -> Vec<String> {
-    let is_unconfined = |context: SecurityContext<'_>| profile(context) == Profile::Unconfined.kind();
-    is_unconfined(pod.context()).then(|| "pod".to_owned()).into_iter().chain(pod.bad(is_unconfined)).collect()
-}
-
 fn confines(profile: Option<Profile<'_>>) -> bool {
     matches!(profile, Some(Profile::RuntimeDefault | Profile::Localhost(_)))
 }
@@ -287,7 +277,8 @@ fn annotation_noun(count: usize) -> &'static str {
 }
 
 fn app_armor(pod: &Pod<'_>) -> Option<(&'static str, String)> {
-    let mut setters = unconfined(pod, |context| context.app_armor_profile().type_());
+    let unconfined = pod.offenders(|context| context.app_armor_profile().type_() == Profile::Unconfined.kind());
+    let mut setters = Vec::from_iter(unconfined);
     let mut values = Vec::new();
     if !setters.is_empty() {
         values.push(Profile::Unconfined.kind().to_owned());
@@ -316,9 +307,9 @@ fn seccomp(pod: &Pod<'_>) -> Option<(&'static str, String)> {
     if pod.minor < 19 {
         return seccomp_annotations(pod);
     }
-    let setters = unconfined(pod, |context| context.seccomp_profile().type_());
+    let setters = pod.offenders(|context| context.seccomp_profile().type_() == Profile::Unconfined.kind())?;
     let rule = "must not set securityContext.seccompProfile.type to \"Unconfined\"";
-    (!setters.is_empty()).then(|| ("seccompProfile", format!("{} {rule}", setters.join(" and "))))
+    Some(("seccompProfile", format!("{setters} {rule}")))
 }
 
 /// Before 1.19, the standards check the annotations instead of the field.
