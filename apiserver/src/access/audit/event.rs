@@ -9,7 +9,10 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::policy::{Level, Stage};
-use crate::request::{info::RequestInfo, user::UserInfo};
+use crate::{
+    access::fields::user_info,
+    request::{info::RequestInfo, user::UserInfo},
+};
 
 const MAX_USER_AGENT: usize = 1024;
 const MAX_FORWARDED: usize = 32;
@@ -79,7 +82,7 @@ impl Event {
             stage: Stage::RequestReceived,
             request_uri: parts.uri.path_and_query().map_or_default(ToString::to_string),
             verb: info.verb(),
-            user: user(caller),
+            user: user_info(caller),
             impersonated_user: None,
             authentication_metadata: None,
             source_ips: source_ips(&parts.headers, peer),
@@ -105,18 +108,6 @@ impl Event {
         line.push('\n');
         line.into_bytes()
     }
-}
-
-pub(super) fn user(user: &UserInfo) -> Value {
-    let mut value = json!({ "username": user.name, "uid": user.uid, "groups": user.groups, "extra": user.extra });
-    if let Some(fields) = value.as_object_mut() {
-        fields.retain(|_, field| match field {
-            Value::Array(items) => !items.is_empty(),
-            Value::Object(entries) => !entries.is_empty(),
-            other => other.as_str() != Some(""),
-        });
-    }
-    value
 }
 
 pub(super) fn status(code: u16, status: Option<&Status>) -> Value {

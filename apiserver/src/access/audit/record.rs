@@ -20,6 +20,7 @@ use crate::{
     access::authentication::impersonation::Impersonated,
     access::authentication::is_health,
     access::authorization::{Attributes, Authorizer, Verdict},
+    access::fields::user_info,
     error::Result,
     request::flow_control::connections::Connection,
     request::{annotations::Annotations, info::RequestInfo, user::UserInfo},
@@ -89,7 +90,7 @@ impl Record {
     }
 
     pub(crate) fn impersonates(&mut self, impersonated: &Impersonated) {
-        self.event.impersonated_user = Some(event::user(&impersonated.user));
+        self.event.impersonated_user = Some(user_info(&impersonated.user));
         self.event.authentication_metadata =
             impersonated.constraint.clone().map(|verb| AuthenticationMetadata { impersonation_constraint: verb });
     }

@@ -29,6 +29,7 @@ use tokio::{
 
 use super::Attributes;
 use crate::{
+    access::fields::without_empty,
     config::file::ConfigError,
     remote::service_dialer::{
         ServiceDialer,
@@ -156,19 +157,6 @@ fn review(version: ReviewVersion, user: &UserInfo, request: &Attributes<'_>) -> 
         "apiVersion": format!("authorization.k8s.io/{}", version.name()), "kind": "SubjectAccessReview",
         "metadata": {}, "spec": without_empty(spec),
     })
-}
-
-/// As Go writes an object: policies tell an absent field from an empty one.
-fn without_empty(mut object: Value) -> Value {
-    if let Some(fields) = object.as_object_mut() {
-        fields.retain(|_, field| match field {
-            Value::String(text) => !text.is_empty(),
-            Value::Array(items) => !items.is_empty(),
-            Value::Object(entries) => !entries.is_empty(),
-            _ => true,
-        });
-    }
-    object
 }
 
 /// What cannot be read or expressed is left out, which asks for more access.

@@ -14,6 +14,7 @@ use serde_json::{Map, Value, json};
 
 use super::hooks::Hooks;
 use crate::{
+    access::fields::{is_empty, user_info},
     admission::{Change, Operation},
     error::Result,
     request::{
@@ -170,13 +171,6 @@ impl Request<'_> {
             json!({"group": group, "version": version, "kind": kind})
         };
         let of_resource = |kind: &Kind| json!({"group": kind.group, "version": kind.version, "resource": kind.plural});
-        let user = change.user;
-        let user = present([
-            ("username", json!(user.name)),
-            ("uid", json!(user.uid)),
-            ("groups", json!(user.groups)),
-            ("extra", json!(user.extra)),
-        ]);
         let mut attributes = present([
             ("kind", of_body(kind)),
             ("resource", of_resource(kind)),
@@ -189,7 +183,7 @@ impl Request<'_> {
             ("operation", json!(change.operation.name())),
             ("dryRun", json!(self.is_dry_run())),
         ]);
-        attributes.insert("userInfo".to_owned(), Value::Object(user));
+        attributes.insert("userInfo".to_owned(), user_info(change.user));
         attributes.insert("options".to_owned(), self.options_json());
         attributes
     }
@@ -237,12 +231,5 @@ fn delete_options(options: &DeleteOptions) -> Map<String, Value> {
 
 /// The fields that are not empty.
 fn present(fields: impl IntoIterator<Item = (&'static str, Value)>) -> Map<String, Value> {
-    let is_empty = |value: &Value| match value {
-        Value::Null => true,
-        Value::String(text) => text.is_empty(),
-        Value::Array(items) => items.is_empty(),
-        Value::Object(fields) => fields.is_empty(),
-        Value::Bool(_) | Value::Number(_) => false,
-    };
     fields.into_iter().filter(|(_, value)| !is_empty(value)).map(|(key, value)| (key.to_owned(), value)).collect()
 }
