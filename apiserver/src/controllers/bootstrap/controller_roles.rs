@@ -3,14 +3,12 @@
 //! Kontiki's controllers run as one user. These roles are for an external kube-controller-manager, and for bindings
 //! that refer to them.
 
-use apimachinery::view::{View as _, rbac::v1::PolicyRule};
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::policy::{READ, Rule, metadata, rule, words};
+use super::policy::{EVENTS, READ, Rule, binding, role};
 
 const PREFIX: &str = "system:controller:";
 
-const EVENTS: Rule = ("core events.k8s.io", "events", "create patch update");
 const ALL: &str = "create delete get list patch update watch";
 const OWN_PODS: Rule = ("core", "pods", "create delete list patch watch");
 
@@ -23,6 +21,19 @@ const ROLES: &[(&str, &[Rule])] = &[
         ("core", "nodes/status", "patch update"),
         ("storage.k8s.io", "volumeattachments", "create delete get list watch"),
         ("storage.k8s.io", "csidrivers csinodes", READ),
+        EVENTS,
+    ]),
+    ("certificate-controller", &[
+        ("certificates.k8s.io", "certificatesigningrequests", "delete get list watch"),
+        ("certificates.k8s.io", "certificatesigningrequests/approval certificatesigningrequests/status", "update"),
+        ("certificates.k8s.io", "signers=kubernetes.io/kube-apiserver-client-kubelet", "approve"),
+        (
+            "certificates.k8s.io",
+            "signers=kubernetes.io/kube-apiserver-client kubernetes.io/kube-apiserver-client-kubelet \
+             kubernetes.io/kubelet-serving kubernetes.io/legacy-unknown",
+            "sign",
+        ),
+        ("authorization.k8s.io", "subjectaccessreviews", "create"),
         EVENTS,
     ]),
     ("clusterrole-aggregation-controller", &[
@@ -113,6 +124,15 @@ const ROLES: &[(&str, &[Rule])] = &[
         ("batch", "jobs/finalizers jobs/status", "update"),
         OWN_PODS,
         EVENTS,
+    ]),
+    ("kube-apiserver-serving-clustertrustbundle-publisher", &[
+        ("certificates.k8s.io", "signers=kubernetes.io/kube-apiserver-serving", "attest"),
+        ("certificates.k8s.io", "clustertrustbundles", "create delete list update watch"),
+        EVENTS,
+    ]),
+    ("legacy-service-account-token-cleaner", &[
+        ("core", "configmaps=kube-apiserver-legacy-service-account-token-tracking", "get"),
+        ("core", "secrets", "delete patch"),
     ]),
     ("namespace-controller", &[
         ("core", "namespaces", "delete get list watch"),
@@ -222,72 +242,13 @@ const ROLES: &[(&str, &[Rule])] = &[
     ]),
 ];
 
-/// Those with rules on objects of certain names.
-fn named() -> [(&'static str, Vec<Value>); 3] {
-    let of = |what: Rule, names: &str| {
-        let mut rule = rule(&what);
-        PolicyRule::edit(&mut rule).resource_names().set(words(names));
-        rule
-    };
-    let signers = |verb, names| of(("certificates.k8s.io", "signers", verb), names);
-    [
-        (
-            "certificate-controller",
-            vec![
-                rule(&("certificates.k8s.io", "certificatesigningrequests", "delete get list watch")),
-                rule(&(
-                    "certificates.k8s.io",
-                    "certificatesigningrequests/approval certificatesigningrequests/status",
-                    "update",
-                )),
-                signers("approve", "kubernetes.io/kube-apiserver-client-kubelet"),
-                signers(
-                    "sign",
-                    "kubernetes.io/kube-apiserver-client kubernetes.io/kube-apiserver-client-kubelet \
-                     kubernetes.io/kubelet-serving kubernetes.io/legacy-unknown",
-                ),
-                rule(&("authorization.k8s.io", "subjectaccessreviews", "create")),
-                rule(&EVENTS),
-            ],
-        ),
-        (
-            "kube-apiserver-serving-clustertrustbundle-publisher",
-            vec![
-                signers("attest", "kubernetes.io/kube-apiserver-serving"),
-                rule(&("certificates.k8s.io", "clustertrustbundles", "create delete list update watch")),
-                rule(&EVENTS),
-            ],
-        ),
-        (
-            "legacy-service-account-token-cleaner",
-            vec![
-                of(("core", "configmaps", "get"), "kube-apiserver-legacy-service-account-token-tracking"),
-                rule(&("core", "secrets", "delete patch")),
-            ],
-        ),
-    ]
-}
-
 /// All of them, each with its binding.
 pub(crate) fn objects() -> Vec<Value> {
-    let plain = ROLES.iter().map(|(name, rules)| (*name, rules.iter().map(rule).collect()));
-    plain.chain(named()).flat_map(|(name, rules)| with_binding(name, rules)).collect()
-}
-
-fn with_binding(name: &str, rules: Vec<Value>) -> [Value; 2] {
-    const GROUP: &str = "rbac.authorization.k8s.io";
-    let role = format!("{PREFIX}{name}");
-    [
-        json!({
-            "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole", "metadata": metadata(&role),
-            "rules": rules,
-        }),
-        json!({
-            "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRoleBinding", "metadata": metadata(&role),
-            "roleRef": { "apiGroup": GROUP, "kind": "ClusterRole", "name": role },
-            "subjects": [{ "kind": "ServiceAccount", "namespace": "kube-system", "name": name }],
-        }),
-    ]
+    let with_binding = |&(account, rules): &(&str, &[Rule])| {
+        let name = format!("{PREFIX}{account}");
+        [role("", &name, rules), binding("", &name, &name, &[("ServiceAccount", account)])]
+    };
+    ROLES.iter().flat_map(with_binding).collect()
 }
 
 #[cfg(test)]
@@ -297,7 +258,7 @@ mod tests {
     #[test]
     fn each_controller_has_its_role_and_is_bound_to_it() {
         let objects = objects();
-        assert_eq!(objects.len(), 2 * (ROLES.len() + named().len()));
+        assert_eq!(objects.len(), 2 * ROLES.len());
         assert!(ROLES.windows(2).all(|pair| pair[0].0 < pair[1].0), "sorted by name");
         for pair in objects.chunks(2) {
             assert_eq!(pair[0]["metadata"]["name"], pair[1]["roleRef"]["name"]);

@@ -3,15 +3,17 @@
 //! Lists are written as space-separated words, and `core` is the unnamed group. `admin`, `edit` and `view` start with
 //! rules, and are then aggregated from labelled roles in this file and elsewhere.
 
-use apimachinery::view::{View as _, meta::v1::ObjectMeta};
+use apimachinery::view::{View as _, meta::v1::ObjectMeta, rbac::v1::ClusterRole};
 use serde_json::{Value, json};
 
-/// Groups, resources, verbs. `RESOURCE=NAME` stands for one object.
+/// Groups, resources, verbs. `RESOURCE=NAMES` stands for the objects of these names.
 pub(super) type Rule = (&'static str, &'static str, &'static str);
 
 pub(super) const READ: &str = "get list watch";
 const WRITE: &str = "create delete deletecollection patch update";
 const ALL: &str = "create delete deletecollection get list patch update watch";
+
+pub(super) const EVENTS: Rule = ("core events.k8s.io", "events", "create patch update");
 
 const VIEW: &[Rule] = &[
     (
@@ -95,7 +97,7 @@ const BASIC_USER: &[Rule] = &[
 ];
 
 const SCHEDULER: &[Rule] = &[
-    ("core events.k8s.io", "events", "create patch update"),
+    EVENTS,
     ("coordination.k8s.io", "leases", "create"),
     ("coordination.k8s.io", "leases=kube-scheduler", "get list update watch"),
     ("coordination.k8s.io", "leasecandidates", ALL),
@@ -123,7 +125,7 @@ const SCHEDULER: &[Rule] = &[
 const CONTROLLER_MANAGER: &[Rule] = &[
     // The namespace controller and the garbage collector meet every kind there is.
     ("*", "*", "delete deletecollection get list patch update watch"),
-    ("core events.k8s.io", "events", "create patch update"),
+    EVENTS,
     (
         "core",
         "configmaps endpoints namespaces/finalize nodes persistentvolumeclaims pods pods/eviction secrets \
@@ -172,7 +174,7 @@ const NODE: &[Rule] = &[
     ("core", "serviceaccounts/token", "create"),
     ("coordination.k8s.io", "leases", "create delete get patch update"),
     ("discovery.k8s.io", "endpointslices", READ),
-    ("core events.k8s.io", "events", "create patch update"),
+    EVENTS,
     ("certificates.k8s.io", "certificatesigningrequests", "create get list watch"),
     ("certificates.k8s.io", "clustertrustbundles", READ),
     ("certificates.k8s.io", "podcertificaterequests", "create get list watch"),
@@ -184,10 +186,6 @@ const NODE: &[Rule] = &[
     ("resource.k8s.io", "resourceslices", "create delete deletecollection get list patch update watch"),
 ];
 
-const NODE_BOOTSTRAPPER: &[Rule] = &[("certificates.k8s.io", "certificatesigningrequests", "create get list watch")];
-
-const TRUST_BUNDLE_DISCOVERY: &[Rule] = &[("certificates.k8s.io", "clustertrustbundles", READ)];
-
 const VOLUME_SCHEDULER: &[Rule] = &[
     ("core", "persistentvolumeclaims persistentvolumes", "get list patch update watch"),
     ("storage.k8s.io", "storageclasses", READ),
@@ -198,21 +196,19 @@ const VOLUME_PROVISIONER: &[Rule] = &[
     ("core", "persistentvolumeclaims", "get list update watch"),
     ("storage.k8s.io", "storageclasses", READ),
     ("core", "events", "watch"),
-    ("core events.k8s.io", "events", "create patch update"),
+    EVENTS,
 ];
 
 const NODE_PROXIER: &[Rule] = &[
     ("core", "endpoints services", "list watch"),
     ("core", "nodes", READ),
-    ("core events.k8s.io", "events", "create patch update"),
+    EVENTS,
     ("discovery.k8s.io", "endpointslices", "list watch"),
     ("networking.k8s.io", "servicecidrs", "list watch"),
 ];
 
 const AUTH_DELEGATOR: &[Rule] =
     &[("authentication.k8s.io", "tokenreviews", "create"), ("authorization.k8s.io", "subjectaccessreviews", "create")];
-
-const MONITORING: &[Rule] = &[("core", "nodes/metrics", "get")];
 
 const KUBELET_API: &[Rule] = &[
     ("core", "nodes", "get list watch proxy"),
@@ -227,14 +223,8 @@ const KUBELET_API: &[Rule] = &[
 const AGGREGATOR: &[Rule] = &[("core", "endpoints services", READ)];
 const DNS: &[Rule] = &[("core", "endpoints services", "list watch")];
 const HEAPSTER: &[Rule] = &[("core", "events namespaces nodes pods", READ), ("extensions", "deployments", READ)];
-const NODE_CLIENT: &[Rule] = &[("certificates.k8s.io", "certificatesigningrequests/nodeclient", "create")];
-const SELF_NODE_CLIENT: &[Rule] = &[("certificates.k8s.io", "certificatesigningrequests/selfnodeclient", "create")];
 
-const NODE_PROBLEM_DETECTOR: &[Rule] = &[
-    ("core", "nodes", "get"),
-    ("core", "nodes/status", "patch"),
-    ("core events.k8s.io", "events", "create patch update"),
-];
+const NODE_PROBLEM_DETECTOR: &[Rule] = &[("core", "nodes", "get"), ("core", "nodes/status", "patch"), EVENTS];
 
 /// Roles of those who approve certificates: the name behind `system:certificates.k8s.io:`, and the signer.
 const APPROVERS: &[(&str, &str)] = &[
@@ -251,17 +241,17 @@ const ISSUER: &str =
 const METRICS_READER: &str = "system:aggregated-metrics-reader";
 
 /// A ClusterRole: its name, its rules, the paths outside resources it may get.
-struct Role(&'static str, &'static [&'static [Rule]], &'static str);
+struct Role(&'static str, &'static [Rule], &'static str);
 
 const ROLES: &[Role] = &[
-    Role("cluster-admin", &[&[("*", "*", "*")]], "*"),
-    Role("kontiki:aggregate-to-edit", &[KONTIKI_EDIT], ""),
-    Role("kontiki:aggregate-to-view", &[KONTIKI_VIEW], ""),
-    Role("system:aggregate-to-admin", &[ADMIN], ""),
-    Role("system:aggregate-to-edit", &[EDIT], ""),
-    Role("system:aggregate-to-view", &[VIEW], ""),
-    Role(METRICS_READER, &[&[("metrics.k8s.io", "nodes pods", READ)]], ""),
-    Role("system:basic-user", &[BASIC_USER], ""),
+    Role("cluster-admin", &[("*", "*", "*")], "*"),
+    Role("kontiki:aggregate-to-edit", KONTIKI_EDIT, ""),
+    Role("kontiki:aggregate-to-view", KONTIKI_VIEW, ""),
+    Role("system:aggregate-to-admin", ADMIN, ""),
+    Role("system:aggregate-to-edit", EDIT, ""),
+    Role("system:aggregate-to-view", VIEW, ""),
+    Role(METRICS_READER, &[("metrics.k8s.io", "nodes pods", READ)], ""),
+    Role("system:basic-user", BASIC_USER, ""),
     Role(
         "system:discovery",
         &[],
@@ -270,26 +260,38 @@ const ROLES: &[Role] = &[
     Role("system:public-info-viewer", &[], "/healthz /livez /readyz /version /version/"),
     Role(
         "system:monitoring",
-        &[MONITORING],
+        &[("core", "nodes/metrics", "get")],
         "/flagz /healthz /healthz/* /livez /livez/* /metrics /metrics/slis /readyz /readyz/* /statusz",
     ),
     Role("system:service-account-issuer-discovery", &[], ISSUER),
-    Role("system:auth-delegator", &[AUTH_DELEGATOR], ""),
-    Role("system:kube-scheduler", &[SCHEDULER], ""),
-    Role("system:kube-controller-manager", &[CONTROLLER_MANAGER], ""),
-    Role("system:kubelet-api-admin", &[KUBELET_API], ""),
-    Role("system:node", &[NODE], ""),
-    Role("system:node-proxier", &[NODE_PROXIER], ""),
-    Role("system:kube-aggregator", &[AGGREGATOR], ""),
-    Role("system:kube-dns", &[DNS], ""),
-    Role("system:heapster", &[HEAPSTER], ""),
-    Role("system:node-bootstrapper", &[NODE_BOOTSTRAPPER], ""),
-    Role("system:node-problem-detector", &[NODE_PROBLEM_DETECTOR], ""),
-    Role("system:persistent-volume-provisioner", &[VOLUME_PROVISIONER], ""),
-    Role("system:volume-scheduler", &[VOLUME_SCHEDULER], ""),
-    Role("system:cluster-trust-bundle-discovery", &[TRUST_BUNDLE_DISCOVERY], ""),
-    Role("system:certificates.k8s.io:certificatesigningrequests:nodeclient", &[NODE_CLIENT], ""),
-    Role("system:certificates.k8s.io:certificatesigningrequests:selfnodeclient", &[SELF_NODE_CLIENT], ""),
+    Role("system:auth-delegator", AUTH_DELEGATOR, ""),
+    Role("system:kube-scheduler", SCHEDULER, ""),
+    Role("system:kube-controller-manager", CONTROLLER_MANAGER, ""),
+    Role("system:kubelet-api-admin", KUBELET_API, ""),
+    Role("system:node", NODE, ""),
+    Role("system:node-proxier", NODE_PROXIER, ""),
+    Role("system:kube-aggregator", AGGREGATOR, ""),
+    Role("system:kube-dns", DNS, ""),
+    Role("system:heapster", HEAPSTER, ""),
+    Role(
+        "system:node-bootstrapper",
+        &[("certificates.k8s.io", "certificatesigningrequests", "create get list watch")],
+        "",
+    ),
+    Role("system:node-problem-detector", NODE_PROBLEM_DETECTOR, ""),
+    Role("system:persistent-volume-provisioner", VOLUME_PROVISIONER, ""),
+    Role("system:volume-scheduler", VOLUME_SCHEDULER, ""),
+    Role("system:cluster-trust-bundle-discovery", &[("certificates.k8s.io", "clustertrustbundles", READ)], ""),
+    Role(
+        "system:certificates.k8s.io:certificatesigningrequests:nodeclient",
+        &[("certificates.k8s.io", "certificatesigningrequests/nodeclient", "create")],
+        "",
+    ),
+    Role(
+        "system:certificates.k8s.io:certificatesigningrequests:selfnodeclient",
+        &[("certificates.k8s.io", "certificatesigningrequests/selfnodeclient", "create")],
+        "",
+    ),
 ];
 
 /// Roles that select others: the name, the one that selects this one in turn, and the rules to begin with.
@@ -314,73 +316,105 @@ const BINDINGS: &[(&str, &str, &str)] = &[
     ("system:kube-dns", "ServiceAccount", "kube-dns"),
 ];
 
-pub(super) fn words(text: &str) -> Vec<&str> {
+fn words(text: &str) -> Vec<&str> {
     text.split_whitespace().collect()
 }
 
-pub(super) fn metadata(name: &str) -> Value {
-    json!({
+fn metadata(namespace: &str, name: &str) -> Value {
+    let mut metadata = json!({
         "name": name,
         "labels": { "kubernetes.io/bootstrapping": "rbac-defaults" },
         "annotations": { "rbac.authorization.kubernetes.io/autoupdate": "true" },
-    })
+    });
+    if !namespace.is_empty() {
+        ObjectMeta::edit(&mut metadata).namespace().set(namespace);
+    }
+    metadata
 }
 
-pub(super) fn rule((groups, resources, verbs): &Rule) -> Value {
+fn rule((groups, resources, verbs): &(&str, &str, &str)) -> Value {
     let groups: Vec<&str> = words(groups).into_iter().map(|group| if group == "core" { "" } else { group }).collect();
     match resources.split_once('=') {
-        Some((resource, name)) => {
-            json!({ "apiGroups": groups, "resources": [resource], "resourceNames": [name], "verbs": words(verbs) })
+        Some((resource, names)) => {
+            json!({ "apiGroups": groups, "resources": [resource], "resourceNames": words(names), "verbs": words(verbs) })
         }
         None => json!({ "apiGroups": groups, "resources": words(resources), "verbs": words(verbs) }),
     }
 }
 
+fn role_kind(namespace: &str) -> &'static str {
+    if namespace.is_empty() { "ClusterRole" } else { "Role" }
+}
+
+/// A Role, or without a namespace a ClusterRole.
+pub(super) fn role(namespace: &str, name: &str, rules: &[(&str, &str, &str)]) -> Value {
+    json!({
+        "apiVersion": "rbac.authorization.k8s.io/v1",
+        "kind": role_kind(namespace),
+        "metadata": metadata(namespace, name),
+        "rules": rules.iter().map(rule).collect::<Value>(),
+    })
+}
+
+/// A binding to a role of the same scope. `subjects` has kinds, each with its names. Service accounts are those of kube-system.
+pub(super) fn binding(namespace: &str, name: &str, role: &str, subjects: &[(&str, &str)]) -> Value {
+    const GROUP: &str = "rbac.authorization.k8s.io";
+    let subjects = subjects.iter().flat_map(|&(kind, names)| {
+        names.split_whitespace().map(move |name| match kind {
+            "ServiceAccount" => json!({ "kind": kind, "namespace": "kube-system", "name": name }),
+            _ => json!({ "apiGroup": GROUP, "kind": kind, "name": name }),
+        })
+    });
+
+    json!({
+        "apiVersion": "rbac.authorization.k8s.io/v1",
+        "kind": format!("{}Binding", role_kind(namespace)),
+        "metadata": metadata(namespace, name),
+        "roleRef": { "apiGroup": GROUP, "kind": role_kind(namespace), "name": role },
+        "subjects": subjects.collect::<Value>(),
+    })
+}
+
+/// Labels a ClusterRole so that `parent` selects it.
+fn aggregate_to(role: &mut Value, parent: &str) {
+    ClusterRole::edit(role).metadata().labels().insert(&format!("{AGGREGATE}{parent}"), "true");
+}
+
 /// The ClusterRoles that select others; their rules are a controller's matter once they are there.
 pub(crate) fn aggregated_roles() -> Vec<Value> {
-    let role = |(name, by, rules): (&str, &str, &[&[Rule]])| {
-        let mut metadata = metadata(name);
-        if !by.is_empty() {
-            ObjectMeta::edit(&mut metadata).labels().insert(&format!("{AGGREGATE}{by}"), "true");
+    let aggregated = |(name, parent, rules): (&str, &str, &[&[Rule]])| {
+        let mut role = role("", name, &rules.concat());
+        if !parent.is_empty() {
+            aggregate_to(&mut role, parent);
         }
-        let rules: Vec<Value> = rules.iter().copied().flatten().map(rule).collect();
-        json!({
-            "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole", "metadata": metadata,
-            "aggregationRule": { "clusterRoleSelectors": [{ "matchLabels": { (format!("{AGGREGATE}{name}")): "true" } }] },
-            "rules": rules,
-        })
+        let selector = json!({ "matchLabels": { (format!("{AGGREGATE}{name}")): "true" } });
+        ClusterRole::edit(&mut role).aggregation_rule().set_json(json!({ "clusterRoleSelectors": [selector] }));
+        role
     };
-    AGGREGATED.map(role).into()
+    AGGREGATED.map(aggregated).into()
 }
 
 /// Every other ClusterRole.
 pub(crate) fn cluster_roles() -> Vec<Value> {
-    let role = |Role(name, rules, paths): &Role| {
-        let mut rules: Vec<Value> = rules.iter().copied().flatten().map(rule).collect();
+    let plain = |Role(name, rules, paths): &Role| {
+        let mut role = role("", name, rules);
         if !paths.is_empty() {
             let verbs = if *paths == "*" { "*" } else { "get" };
-            rules.push(json!({ "nonResourceURLs": words(paths), "verbs": [verbs] }));
+            ClusterRole::edit(&mut role)
+                .rules()
+                .push_json(json!({ "nonResourceURLs": words(paths), "verbs": [verbs] }));
         }
-        let mut metadata = metadata(name);
         let parent = name.split_once(":aggregate-to-").map(|(_, parent)| parent);
-        if let Some(to) = parent.or((*name == METRICS_READER).then_some("view")) {
-            ObjectMeta::edit(&mut metadata).labels().insert(&format!("{AGGREGATE}{to}"), "true");
+        if let Some(parent) = parent.or((*name == METRICS_READER).then_some("view")) {
+            aggregate_to(&mut role, parent);
         }
-        json!({
-            "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole", "metadata": metadata, "rules": rules,
-        })
+        role
     };
     let approver = |(name, signer): &(&str, &str)| {
-        let rule = json!({
-            "apiGroups": ["certificates.k8s.io"], "resources": ["signers"], "resourceNames": [signer],
-            "verbs": ["approve"],
-        });
-        json!({
-            "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole",
-            "metadata": metadata(&format!("system:certificates.k8s.io:{name}")), "rules": [rule],
-        })
+        let signers = format!("signers={signer}");
+        role("", &format!("system:certificates.k8s.io:{name}"), &[("certificates.k8s.io", signers.as_str(), "approve")])
     };
-    ROLES.iter().map(role).chain(APPROVERS.iter().map(approver)).collect()
+    ROLES.iter().map(plain).chain(APPROVERS.iter().map(approver)).collect()
 }
 
 /// The ConfigMap in kube-system that says whom this server trusts.
@@ -388,29 +422,13 @@ pub(crate) const AUTHENTICATION: &str = "extension-apiserver-authentication";
 
 /// The Role of those who may read it.
 pub(crate) fn authentication_reader() -> Value {
-    let mut metadata = metadata(&format!("{AUTHENTICATION}-reader"));
-    ObjectMeta::edit(&mut metadata).namespace().set("kube-system");
-    let rule = json!({
-        "apiGroups": [""], "resources": ["configmaps"], "resourceNames": [AUTHENTICATION], "verbs": words(READ),
-    });
-    json!({ "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "Role", "metadata": metadata, "rules": [rule] })
+    let config_map = format!("configmaps={AUTHENTICATION}");
+    role("kube-system", &format!("{AUTHENTICATION}-reader"), &[("core", config_map.as_str(), READ)])
 }
 
 /// Every ClusterRoleBinding.
 pub(crate) fn cluster_role_bindings() -> Vec<Value> {
-    let binding = |(role, kind, names): &(&str, &str, &str)| {
-        let subject = |name: &str| match *kind {
-            "ServiceAccount" => json!({ "kind": kind, "namespace": "kube-system", "name": name }),
-            _ => json!({ "apiGroup": "rbac.authorization.k8s.io", "kind": kind, "name": name }),
-        };
-        let subjects: Vec<Value> = words(names).into_iter().map(subject).collect();
-        json!({
-            "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRoleBinding", "metadata": metadata(role),
-            "roleRef": { "apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": role },
-            "subjects": subjects,
-        })
-    };
-    BINDINGS.iter().map(binding).collect()
+    BINDINGS.iter().map(|&(role, kind, names)| binding("", role, role, &[(kind, names)])).collect()
 }
 
 #[cfg(test)]
