@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use api::custom::Definition;
 use api::groups::apiextensions::v1::custom_resource_definition::{CLEANUP_FINALIZER, KIND, settle};
-use api::kind::{KINDS, Kind};
+use api::kind::KINDS;
 use apimachinery::{
     Object,
     codec::json,
@@ -20,8 +20,11 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use crate::{
-    controllers::{bootstrap::writer::Writer, crd_registry::without_schemas, leading::while_leading},
-    discovery::version_path,
+    controllers::{
+        bootstrap::writer::{Writer, object_path},
+        crd_registry::without_schemas,
+        leading::while_leading,
+    },
     registry::resource::Resource,
     server::Server,
 };
@@ -44,16 +47,10 @@ async fn keep(server: &Server, writer: &Writer) {
     let mut ahead = Ahead::new();
     loop {
         changes.mark_unchanged();
-        let pause = if pass(server, writer, &mut ahead).await { None } else { Some(RETRY) };
-        let again = async {
-            match pause {
-                Some(pause) => sleep(pause).await,
-                None => std::future::pending().await,
-            }
-        };
+        let is_done = pass(server, writer, &mut ahead).await;
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
-            () = again => {}
+            () = sleep(RETRY), if !is_done => {}
         }
     }
 }
@@ -111,7 +108,7 @@ async fn replace(
     field: &str,
     value: &Value,
 ) -> Option<String> {
-    let path = format!("{}/{}/{}{subresource}", version_path(KIND.group, KIND.version), KIND.plural, definition.name());
+    let path = object_path(&KIND, "", definition.name()) + subresource;
     let patch = json!([
         { "op": "replace", "path": "/metadata/resourceVersion", "value": definition.resource_version() },
         { "op": "add", "path": field, "value": value },
@@ -153,12 +150,4 @@ async fn delete_objects(server: &Server, writer: &Writer, resource: &Resource) -
         }
     }
     Ok(page.kvs.len())
-}
-
-fn object_path(kind: &Kind, namespace: &str, name: &str) -> String {
-    let root = version_path(kind.group, kind.version);
-    match namespace {
-        "" => format!("{root}/{}/{name}", kind.plural),
-        namespace => format!("{root}/namespaces/{namespace}/{}/{name}", kind.plural),
-    }
 }

@@ -136,12 +136,7 @@ pub(crate) fn follow(server: Arc<Server>) -> impl Future<Output = ()> {
 async fn follow_stored(server: Arc<Server>, mut registry: Registry) {
     let Some(events) = server.hubs.source(KIND.group, KIND.version, KIND.plural) else { return };
     let mut events = std::pin::pin!(events.ready_chunks(128));
-    loop {
-        let batch = tokio::select! {
-            () = server.shutdown.cancelled() => return,
-            batch = events.next() => batch,
-        };
-        let Some(batch) = batch else { return };
+    while let Some(Some(batch)) = server.shutdown.run_until_cancelled(events.next()).await {
         for event in batch {
             match event {
                 SourceEvent::Applied(object) => registry.apply(&server, &object),

@@ -81,8 +81,7 @@ async fn write_event(server: &Arc<Server>, notice: Notice) {
     let namespace = if namespace.is_empty() { "default" } else { &namespace };
     let (name, now) =
         (format!("kontiki.{}", reason.to_lowercase()), apimachinery::time::format(server.config.env.now()));
-    let stored = server.storage.local("", "events", namespace, &name);
-    let object = stored.and_then(|stored| stored.to_object(Event::TYPE).ok());
+    let object = server.storage.local_object(Event::TYPE, "", "events", namespace, &name);
     let former = Event::of(object.as_ref());
     let event = json!({
         "metadata": { "name": name }, "type": "Warning", "reason": reason, "message": message, "involvedObject": involved,

@@ -10,13 +10,15 @@ use apimachinery::{
     Object,
     view::{View as _, admissionregistration::v1::ValidatingAdmissionPolicy},
 };
-use http::{Method, StatusCode};
+use http::StatusCode;
 use serde_json::{Value, json};
 
 use crate::{
     admission::dynamic::evaluation::off_request_thread,
-    controllers::{bootstrap::writer::Writer, leading::while_leading},
-    discovery::version_path,
+    controllers::{
+        bootstrap::writer::{Writer, status_path},
+        leading::while_leading,
+    },
     server::Server,
 };
 
@@ -67,8 +69,8 @@ async fn write_status(server: &Server, writer: &Writer, policy: &Object) {
         "metadata": { "resourceVersion": policy.resource_version() },
         "status": { "observedGeneration": policy.generation(), "typeChecking": { "expressionWarnings": warnings } },
     });
-    let path = format!("{}/{}/{}/status", version_path(KIND.group, KIND.version), KIND.plural, policy.name());
-    let (code, body) = writer.send(Method::PATCH, &path, "application/merge-patch+json", &patch).await;
+    let path = status_path(&KIND, policy.name());
+    let (code, body) = writer.patch(&path, &patch).await;
     if !code.is_success() && ![StatusCode::CONFLICT, StatusCode::NOT_FOUND].contains(&code) {
         tracing::warn!(path, %code, body, "cannot write the status of a ValidatingAdmissionPolicy");
     }

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use apimachinery::{collect::CollectMap as _, view};
 use bytes::Bytes;
-use http::{Method, StatusCode};
+use http::StatusCode;
 use kontiki_api::{
     node_network::{self, RECORD, REPORT},
     revocation,
@@ -126,7 +126,7 @@ async fn remove(writer: &Writer, node: &str, revision: i64) {
     let annotations = json!({ RECORD: null, REPORT: null });
     let patch = json!({ "metadata": { "resourceVersion": revision.to_string(), "annotations": annotations } });
     let path = format!("/api/v1/nodes/{node}");
-    let (code, body) = writer.send(Method::PATCH, &path, "application/merge-patch+json", &patch).await;
+    let (code, body) = writer.patch(&path, &patch).await;
     if code.is_success() {
         tracing::info!(node, "removed the network record of a revoked node");
     } else if ![StatusCode::CONFLICT, StatusCode::NOT_FOUND].contains(&code) {

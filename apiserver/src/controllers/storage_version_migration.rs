@@ -25,15 +25,16 @@ use store::mvccpb::KeyValue;
 use tokio::time::sleep;
 
 use crate::{
-    controllers::{bootstrap::writer::Writer, leading::while_leading},
-    discovery::version_path,
+    controllers::{
+        bootstrap::writer::{Writer, object_path, status_path},
+        leading::while_leading,
+    },
     error::Error,
     registry::resource::Resource,
     server::Server,
 };
 
 const JSON: &str = "application/json";
-const MERGE: &str = "application/merge-patch+json";
 /// Objects that are rewritten at once.
 const PAGE: usize = 16;
 /// For this long an unknown resource is no failure: its CRD may be about to be created.
@@ -121,8 +122,8 @@ impl Migrator<'_> {
 
     /// The migration as it is now, unless it is over or gone.
     fn current(&self, migration: Migration<'_>) -> Option<apimachinery::Object> {
-        let stored = self.server.storage.local(KIND.group, KIND.plural, "", migration.metadata().name())?;
-        let current = stored.to_object(Migration::TYPE).ok()?;
+        let name = migration.metadata().name();
+        let current = self.server.storage.local_object(Migration::TYPE, KIND.group, KIND.plural, "", name)?;
         (current.uid() == migration.metadata().uid() && !is_over(&current)).then_some(current)
     }
 
@@ -146,9 +147,7 @@ impl Migrator<'_> {
         if before.resource_version().is_empty() {
             after.status().resource_version().set(self.server.storage.view().revision().to_string());
         }
-        let name = current.name();
-        let path = format!("{}/{}/{name}/status", version_path(KIND.group, KIND.version), KIND.plural);
-        self.writer.send(Method::PATCH, &path, MERGE, &patch).await.0.is_success()
+        self.writer.patch(&status_path(&KIND, current.name()), &patch).await.0.is_success()
     }
 
     async fn migrate(&self, migration: Migration<'_>, cursor: &mut Vec<u8>) -> Result<(), Stop> {
@@ -196,14 +195,11 @@ impl Migrator<'_> {
     async fn rewrite(&self, resource: &Resource, row: &KeyValue) -> Result<(), Stop> {
         let (kind, key) = (resource.kind, String::from_utf8_lossy(&row.key));
         let id = key.get(resource.root.len()..).unwrap_or_default();
-        let path = match id.split_once('/') {
-            Some((namespace, name)) => format!("namespaces/{namespace}/{}/{}", kind.plural, percent::encode(name)),
-            None => format!("{}/{}", kind.plural, percent::encode(id)),
-        };
-        let path = format!("{}/{path}", version_path(kind.group, kind.version));
+        let (namespace, name) = id.split_once('/').unwrap_or(("", id));
+        let path = object_path(kind, namespace, &percent::encode(name));
         // The control plane's patches skip conversion webhooks, and a PUT of some built-in kinds would recreate a deleted object.
         let response = match kind.custom {
-            None => self.writer.send(Method::PATCH, &path, MERGE, &json!({})).await,
+            None => self.writer.patch(&path, &json!({})).await,
             Some(_) => match self.writer.send(Method::GET, &path, JSON, &Value::Null).await {
                 (StatusCode::OK, object) => self.writer.send_body(Method::PUT, &path, JSON, object.into()).await,
                 failure => failure,
@@ -241,9 +237,7 @@ impl Migrator<'_> {
         let patch = json!({
             "metadata": { "resourceVersion": definition.resource_version() }, "status": { "storedVersions": [version] },
         });
-        let root = version_path(DEFINITIONS.group, DEFINITIONS.version);
-        let path = format!("{root}/{}/{}/status", DEFINITIONS.plural, definition.name());
-        match self.writer.send(Method::PATCH, &path, MERGE, &patch).await {
+        match self.writer.patch(&status_path(&DEFINITIONS, definition.name()), &patch).await {
             (code, _) if code.is_success() => Ok(()),
             (code, _) => Err(Stop::Retry(format!("the CRD's status cannot be written: {code}"))),
         }

@@ -99,8 +99,7 @@ fn explain(server: &Server, spec: &Spec, error: &DialError) -> Verdict {
         DialError::NoPort(..) => ("ServicePortError", format!("{about} is not listening on port {port}")),
         _ if !has_slices => ("EndpointsNotFound", format!("cannot find endpointslices for {about}")),
         _ => {
-            let stored = server.storage.local("", "services", namespace, service);
-            let object = stored.and_then(|stored| stored.to_object(Service::TYPE).ok());
+            let object = server.storage.local_object(Service::TYPE, "", "services", namespace, service);
             let ports = Service::of(object.as_ref()).spec().ports();
             let name = ports.iter().find(|one| one.port() == i64::from(*port)).unwrap_or_default().name();
             ("MissingEndpoints", format!("endpointslices for {about} have no addresses with port name {name:?}"))

@@ -4,13 +4,11 @@ use std::time::Duration;
 
 use api::groups::apiregistration::v1::api_service::KIND;
 use apimachinery::view::{View as _, apiregistration::v1::APIService};
-use http::Method;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use crate::{
-    controllers::bootstrap::writer::Writer,
-    discovery::version_path,
+    controllers::bootstrap::writer::{Writer, status_path},
     remote::aggregation::{AVAILABLE, LOCAL, Spec, Verdict, condition},
     server::Server,
 };
@@ -71,8 +69,8 @@ async fn settle(writer: &Writer, server: &Server, api_service: APIService<'_>) -
     }
     let version = api_service.metadata().resource_version();
     let patch = json!({ "metadata": { "resourceVersion": version }, "status": { "conditions": conditions } });
-    let path = format!("{}/{}/{name}/status", version_path(KIND.group, KIND.version), KIND.plural);
-    let (code, body) = writer.send(Method::PATCH, &path, "application/merge-patch+json", &patch).await;
+    let path = status_path(&KIND, name);
+    let (code, body) = writer.patch(&path, &patch).await;
     if !code.is_success() {
         tracing::debug!(name, %code, body, "cannot write the status of an APIService");
     }

@@ -6,7 +6,7 @@ use apimachinery::view::{
     View as _,
     flowcontrol::v1::{FlowSchema, FlowSchemaCondition},
 };
-use http::{Method, StatusCode};
+use http::StatusCode;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
@@ -57,6 +57,6 @@ async fn set_condition(writer: &Writer, server: &Server, schema: &Value, danglin
     let conditions: Vec<Value> = others.map(|other| other.to_json()).chain([condition]).collect();
     let path = format!("/apis/{GROUP}/v1/flowschemas/{}/status", name(schema));
     let patch = json!({ "status": { "conditions": conditions } });
-    let (code, _) = writer.send(Method::PATCH, &path, "application/merge-patch+json", &patch).await;
+    let (code, _) = writer.patch(&path, &patch).await;
     code.is_success() || code == StatusCode::NOT_FOUND
 }

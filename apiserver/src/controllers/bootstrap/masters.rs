@@ -155,9 +155,9 @@ async fn write(writer: &Writer, server: &Server, by_port: &BTreeMap<u16, Vec<Mas
     let mut written = writer.ensure(endpoints(by_port)).await;
     let annotations = annotations(by_port);
     for mut slice in slices {
-        let stored =
-            server.storage.local("discovery.k8s.io", "endpointslices", "default", view::metadata(&slice).name());
-        let present = stored.and_then(|stored| stored.to_object(EndpointSlice::TYPE).ok());
+        let name = view::metadata(&slice).name();
+        let present =
+            server.storage.local_object(EndpointSlice::TYPE, "discovery.k8s.io", "endpointslices", "default", name);
         for (key, value) in &annotations {
             if value.is_some() || view::metadata(present.as_ref()).annotations().contains_key(key) {
                 EndpointSlice::edit(&mut slice).metadata().annotations().entry(key).set_json(value.as_deref());

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use api::kind::Kind;
 use apimachinery::{
     schema::split_api_version,
     view::{CommonStatus, Unstructured, View as _},
@@ -13,12 +14,11 @@ use serde_json::{Value, json};
 
 use super::repair::{self, Repair};
 use crate::{
+    discovery::version_path,
     pipeline,
     request::user::{API_SERVER, Fence, MASTERS, UserInfo},
     server::Server,
 };
-
-const MERGE_PATCH: &str = "application/merge-patch+json";
 
 /// Makes objects what they should be.
 pub(crate) struct Writer {
@@ -47,7 +47,7 @@ impl Writer {
             Some((Repair::Nothing, _)) => true,
             Some((Repair::Patch(mut patch), revision)) => {
                 Unstructured::edit(&mut patch).metadata().resource_version().set(revision.to_string());
-                accepted(&object, self.send(Method::PATCH, &object, MERGE_PATCH, &patch).await)
+                accepted(&object, self.patch(&object, &patch).await)
             }
             Some((Repair::Replace, revision)) => {
                 let options = json!({ "preconditions": { "resourceVersion": revision.to_string() } });
@@ -61,7 +61,7 @@ impl Writer {
             Some(status) if written && is_first => {
                 let path = format!("{object}/status");
                 let patch = json!({ "status": with_times(status, self.server.config.env.now()) });
-                accepted(&path, self.send(Method::PATCH, &path, MERGE_PATCH, &patch).await)
+                accepted(&path, self.patch(&path, &patch).await)
             }
             _ => written,
         }
@@ -102,13 +102,13 @@ impl Writer {
         let desired = Unstructured::of(desired);
         let (group, version) = split_api_version(desired.api_version());
         let kind = api::kind::lookup_kind(group, version, desired.kind())?;
-        let root = if group.is_empty() { format!("/api/{version}") } else { format!("/apis/{group}/{version}") };
-        let place = match desired.metadata().namespace() {
-            "" => format!("{root}/{}", kind.plural),
-            namespace => format!("{root}/namespaces/{namespace}/{}", kind.plural),
-        };
         let name = desired.metadata().name();
-        (!name.is_empty()).then(|| (place, name.to_owned()))
+        (!name.is_empty()).then(|| (collection_path(kind, desired.metadata().namespace()), name.to_owned()))
+    }
+
+    /// Sends a merge patch; the response's code and body.
+    pub(crate) async fn patch(&self, path: &str, patch: &Value) -> (StatusCode, String) {
+        self.send(Method::PATCH, path, "application/merge-patch+json", patch).await
     }
 
     /// Sends a request; its code and its body.
@@ -145,6 +145,24 @@ impl Writer {
         let body = response.into_body().collect().await.map_or_default(|body| body.to_bytes());
         (code, String::from_utf8_lossy(&body).into_owned())
     }
+}
+
+fn collection_path(kind: &Kind, namespace: &str) -> String {
+    let root = version_path(kind.group, kind.version);
+    match namespace {
+        "" => format!("{root}/{}", kind.plural),
+        namespace => format!("{root}/namespaces/{namespace}/{}", kind.plural),
+    }
+}
+
+/// The namespace is empty for a kind that has none.
+pub(crate) fn object_path(kind: &Kind, namespace: &str, name: &str) -> String {
+    format!("{}/{name}", collection_path(kind, namespace))
+}
+
+/// For a kind without namespaces.
+pub(crate) fn status_path(kind: &Kind, name: &str) -> String {
+    object_path(kind, "", name) + "/status"
 }
 
 /// Whether a write was accepted.
