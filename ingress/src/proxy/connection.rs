@@ -1,13 +1,12 @@
 //! A client's connection: the handshake, HTTP/1 or HTTP/2 with their limits, and its end.
 
 use std::{
-    io::{self, IoSlice},
-    pin::{Pin, pin},
+    io,
+    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    task::{Context, Poll, ready},
     time::Duration,
 };
 
@@ -20,14 +19,9 @@ use hyper::{
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use parking_lot::Mutex;
 use rustls::pki_types::{CertificateDer, UnixTime};
-use tokio::{
-    io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf},
-    net::TcpStream,
-    sync::OwnedSemaphorePermit,
-    time::timeout,
-};
+use tokio::{io::AsyncWriteExt as _, net::TcpStream, sync::OwnedSemaphorePermit, time::timeout};
 use tokio_rustls::server::StartHandshake;
-use tokio_util::sync::CancellationToken;
+use tokio_util::{io::InspectReader, sync::CancellationToken};
 
 use super::{
     Shared, Stream,
@@ -132,6 +126,15 @@ impl Client {
     /// The number of requests so far, if none is running.
     fn idle_after(&self) -> Option<u64> {
         Some(self.ended.load(Ordering::Relaxed)).filter(|ended| *ended == self.begun.load(Ordering::Relaxed))
+    }
+
+    /// Keeps a copy of each request's head for [`Self::sent_content_length`].
+    fn record_head(&self, bytes: &[u8]) {
+        if self.idle_after().is_some() {
+            let mut head = self.head.lock();
+            let room = usize::from(HEAD_BYTES_MAX).saturating_sub(head.len());
+            head.extend_from_slice(&bytes[..bytes.len().min(room)]);
+        }
     }
 
     /// Whether the running request was sent with `Content-Length`, which hyper hides beside `Transfer-Encoding`.
@@ -245,6 +248,9 @@ async fn handshake_tls(mut stream: TcpStream, client: &mut Client) -> io::Result
 }
 
 async fn serve_http1(stream: Stream, client: &Arc<Client>, closing: &CancellationToken) -> io::Result<()> {
+    let recorder = Arc::clone(client);
+    let stream = InspectReader::new(Joining(stream), move |bytes: &[u8]| recorder.record_head(bytes));
+
     let owner = Arc::clone(client);
     let service = service_fn(move |request: Request<Incoming>| request::respond(request, Arc::clone(&owner)));
     let mut connection = http1::Builder::new()
@@ -253,13 +259,13 @@ async fn serve_http1(stream: Stream, client: &Arc<Client>, closing: &Cancellatio
         .max_header_size(HEAD_BYTES_MAX.into())
         .max_buf_size(BUFFER_BYTES_MAX)
         .title_case_headers(true)
-        .serve_connection(TokioIo::new(Recorder { stream: Joining(stream), client: Arc::clone(client) }), service)
+        .serve_connection(TokioIo::new(stream), service)
         .with_upgrades();
     let result = tokio::select! {
         biased;
         result = &mut connection => result,
         () = closing.cancelled() => {
-            Pin::new(&mut connection).graceful_shutdown();
+            std::pin::Pin::new(&mut connection).graceful_shutdown();
             (&mut connection).await
         }
     };
@@ -270,7 +276,7 @@ async fn serve_http1(stream: Stream, client: &Arc<Client>, closing: &Cancellatio
     let Some(parts) = connection.into_parts() else { return Ok(()) };
     let is_timeout = result.as_ref().is_err_and(hyper::Error::is_timeout);
     let was_idle = is_timeout && parts.read_buf.is_empty();
-    let mut stream = parts.io.into_inner().stream.0;
+    let mut stream = parts.io.into_inner().into_inner().0;
     let close = async {
         if is_timeout && !was_idle {
             stream.write_all(TIMED_OUT).await?;
@@ -321,54 +327,5 @@ pub(super) async fn lasts(period: Duration, state: impl Fn() -> Option<u64>) {
         if before.is_some() && before == state() {
             return;
         }
-    }
-}
-
-/// Keeps a copy of each request's head for [`Client::sent_content_length`].
-struct Recorder {
-    stream: Joining,
-    client: Arc<Client>,
-}
-
-impl AsyncRead for Recorder {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let before = buffer.filled().len();
-        ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
-        if self.client.idle_after().is_some() {
-            let (mut head, new) = (self.client.head.lock(), &buffer.filled()[before..]);
-            let room = usize::from(HEAD_BYTES_MAX).saturating_sub(head.len());
-            head.extend_from_slice(&new[..new.len().min(room)]);
-        }
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl AsyncWrite for Recorder {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, data)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        data: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, data)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }

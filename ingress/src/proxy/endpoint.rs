@@ -102,6 +102,7 @@ pub(super) struct Endpoint {
     state: Mutex<State>,
 }
 
+#[derive(Default)]
 struct State {
     avoided_until: Option<Instant>,
     impaired_until: Option<Instant>,
@@ -148,8 +149,7 @@ impl Sender {
 
 impl Endpoint {
     pub(super) fn new(address: SocketAddr) -> Self {
-        let state = State { avoided_until: None, impaired_until: None, pool: Vec::new() };
-        Self { address, state: Mutex::new(state) }
+        Self { address, state: Mutex::default() }
     }
 
     pub(super) fn is_avoided(&self) -> bool {

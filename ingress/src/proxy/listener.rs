@@ -46,6 +46,11 @@ pub(super) fn bind(address: Option<IpAddr>, port: u16) -> io::Result<TcpListener
         socket.bind(SocketAddr::new(address, port))?;
         socket.listen(BACKLOG)
     };
+    bind_or_any(address, bind)
+}
+
+/// Without an address, binds to all of both IP families, or else to all of IPv4.
+pub(super) fn bind_or_any<T>(address: Option<IpAddr>, bind: impl Fn(IpAddr) -> io::Result<T>) -> io::Result<T> {
     match address {
         Some(address) => bind(address),
         None => bind(Ipv6Addr::UNSPECIFIED.into()).or_else(|_| bind(Ipv4Addr::UNSPECIFIED.into())),

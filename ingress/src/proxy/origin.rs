@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 use super::{
     exchange::Refusal,
-    headers::{X_FORWARDED_FOR, X_FORWARDED_PROTO},
+    headers::{self, X_FORWARDED_FOR, X_FORWARDED_PROTO},
 };
 
 const V2_SIGNATURE: [u8; 12] = *b"\r\n\r\n\0\r\nQUIT\n";
@@ -51,10 +51,7 @@ impl Origin {
         if !is_in(trusted, self.address) {
             return Ok(self.clone());
         }
-        let items = |name| {
-            let values = request.headers.get_all(name).into_iter();
-            values.flat_map(|value| value.as_bytes().split(|byte| *byte == b',')).map(<[u8]>::trim_ascii)
-        };
+        let items = |name| headers::items(&request.headers, name);
         let mut address = self.address;
         for item in items(X_FORWARDED_FOR).rev().filter(|item| !item.is_empty()) {
             let text = str::from_utf8(item).unwrap_or_default();

@@ -3,7 +3,7 @@
 use std::{
     collections::HashMap,
     io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    net::{IpAddr, SocketAddr},
     sync::Arc,
     time::Duration,
 };
@@ -67,10 +67,7 @@ pub(super) fn open(shared: &Arc<Shared>, number: u16) -> DropGuard {
 /// Without an address: IPv6 and IPv4 on one socket, or IPv4 alone if the kernel has no IPv6.
 fn bind(address: Option<IpAddr>, port: u16) -> io::Result<UdpSocket> {
     let bind = |address: IpAddr| socket(address, |socket| net::bind(socket, &SocketAddr::new(address, port)));
-    match address {
-        Some(address) => bind(address),
-        None => bind(Ipv6Addr::UNSPECIFIED.into()).or_else(|_| bind(Ipv4Addr::UNSPECIFIED.into())),
-    }
+    listener::bind_or_any(address, bind)
 }
 
 fn socket(address: IpAddr, set_up: impl Fn(&std::os::fd::OwnedFd) -> rustix::io::Result<()>) -> io::Result<UdpSocket> {
