@@ -10,6 +10,16 @@ use serde::Deserialize;
 
 use crate::route_table::Configuration;
 
+/// Declares parts of API objects as the translation reads them: field names are in camel case, an absent field has its
+/// default, and an unknown field is ignored.
+macro_rules! api_structs {
+    ($($declaration:item)*) => {$(
+        #[derive(Debug, Default, serde::Deserialize)]
+        #[serde(default, rename_all = "camelCase")]
+        $declaration
+    )*};
+}
+
 mod budget;
 mod checks;
 pub mod gateway;

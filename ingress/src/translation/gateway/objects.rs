@@ -13,337 +13,265 @@ use super::views::{ParentStatus, RouteStatus};
 use super::{CONTROLLER_NAME, GROUP};
 use crate::translation::{Cluster, Metadata, Reference};
 
-/// A GatewayClass.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct GatewayClass {
-    /// Its metadata.
-    pub metadata: Metadata,
-    pub(super) spec: ClassSpec,
-    /// Its status.
-    pub status: Value,
-}
+api_structs! {
+    /// A GatewayClass.
+    pub struct GatewayClass {
+        /// Its metadata.
+        pub metadata: Metadata,
+        pub(super) spec: ClassSpec,
+        /// Its status.
+        pub status: Value,
+    }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct ClassSpec {
-    controller_name: String,
-    pub(super) parameters_ref: Value,
-}
+    pub(super) struct ClassSpec {
+        controller_name: String,
+        pub(super) parameters_ref: Value,
+    }
 
-/// A Gateway.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct Gateway {
-    /// Its metadata.
-    pub metadata: Metadata,
-    pub(super) spec: GatewaySpec,
-    /// Its status.
-    pub status: Value,
-}
+    /// A Gateway.
+    pub struct Gateway {
+        /// Its metadata.
+        pub metadata: Metadata,
+        pub(super) spec: GatewaySpec,
+        /// Its status.
+        pub status: Value,
+    }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct GatewaySpec {
-    gateway_class_name: String,
-    pub(super) listeners: Vec<Listener>,
-    pub(super) addresses: Vec<Address>,
-    pub(super) infrastructure: Infrastructure,
-    pub(super) tls: GatewayTls,
-    pub(super) allowed_listeners: AllowedListeners,
-    pub(super) default_scope: Option<String>,
-    /// Where experimental releases had `tls.backend`.
-    #[serde(rename = "backendTLS")]
-    pub(super) backend_tls: Value,
-}
+    pub(super) struct GatewaySpec {
+        gateway_class_name: String,
+        pub(super) listeners: Vec<Listener>,
+        pub(super) addresses: Vec<Address>,
+        pub(super) infrastructure: Infrastructure,
+        pub(super) tls: GatewayTls,
+        pub(super) allowed_listeners: AllowedListeners,
+        pub(super) default_scope: Option<String>,
+        /// Where experimental releases had `tls.backend`.
+        #[serde(rename = "backendTLS")]
+        pub(super) backend_tls: Value,
+    }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct AllowedListeners {
-    pub(super) namespaces: Namespaces,
-}
+    pub(super) struct AllowedListeners {
+        pub(super) namespaces: Namespaces,
+    }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct GatewayTls {
-    pub(super) frontend: FrontendTls,
-    pub(super) backend: BackendIdentity,
-}
+    pub(super) struct GatewayTls {
+        pub(super) frontend: FrontendTls,
+        pub(super) backend: BackendIdentity,
+    }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct BackendIdentity {
-    pub(super) client_certificate_ref: Option<ObjectRef>,
-}
+    pub(super) struct BackendIdentity {
+        pub(super) client_certificate_ref: Option<ObjectRef>,
+    }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct FrontendTls {
-    default: ClientTls,
-    per_port: Vec<PortTls>,
-}
+    pub(super) struct FrontendTls {
+        default: ClientTls,
+        per_port: Vec<PortTls>,
+    }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct PortTls {
-    port: i64,
-    tls: ClientTls,
-}
+    struct PortTls {
+        port: i64,
+        tls: ClientTls,
+    }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct ClientTls {
-    validation: Option<ClientValidation>,
-}
+    struct ClientTls {
+        validation: Option<ClientValidation>,
+    }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct ClientValidation {
-    pub(super) ca_certificate_refs: Vec<ObjectRef>,
-    mode: Option<String>,
-}
+    pub(super) struct ClientValidation {
+        pub(super) ca_certificate_refs: Vec<ObjectRef>,
+        mode: Option<String>,
+    }
 
-/// A ListenerSet.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct ListenerSet {
-    /// Its metadata.
-    pub metadata: Metadata,
-    pub(super) spec: ListenerSetSpec,
-    pub(super) status: Value,
-}
+    /// A ListenerSet.
+    pub struct ListenerSet {
+        /// Its metadata.
+        pub metadata: Metadata,
+        pub(super) spec: ListenerSetSpec,
+        pub(super) status: Value,
+    }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct ListenerSetSpec {
-    parent_ref: ObjectRef,
-    pub(super) listeners: Vec<Listener>,
-}
+    pub(super) struct ListenerSetSpec {
+        parent_ref: ObjectRef,
+        pub(super) listeners: Vec<Listener>,
+    }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Address {
-    pub(super) r#type: Option<String>,
-    pub(super) value: String,
-}
+    pub(super) struct Address {
+        pub(super) r#type: Option<String>,
+        pub(super) value: String,
+    }
 
-/// What a Gateway asks of the objects that are created for it.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub struct Infrastructure {
-    /// Their labels.
-    pub labels: BTreeMap<String, String>,
-    /// Their annotations.
-    pub annotations: BTreeMap<String, String>,
-    pub(super) parameters_ref: Value,
-}
+    /// What a Gateway asks of the objects that are created for it.
+    pub struct Infrastructure {
+        /// Their labels.
+        pub labels: BTreeMap<String, String>,
+        /// Their annotations.
+        pub annotations: BTreeMap<String, String>,
+        pub(super) parameters_ref: Value,
+    }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct Listener {
-    pub(super) name: String,
-    pub(super) hostname: Option<String>,
-    pub(super) port: i64,
-    pub(super) protocol: String,
-    pub(super) tls: Option<ListenerTls>,
-    pub(super) allowed_routes: AllowedRoutes,
-}
+    pub(super) struct Listener {
+        pub(super) name: String,
+        pub(super) hostname: Option<String>,
+        pub(super) port: i64,
+        pub(super) protocol: String,
+        pub(super) tls: Option<ListenerTls>,
+        pub(super) allowed_routes: AllowedRoutes,
+    }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct ListenerTls {
-    pub(super) mode: Option<String>,
-    pub(super) certificate_refs: Vec<ObjectRef>,
-    pub(super) options: BTreeMap<String, Value>,
-    /// Where experimental releases had the Gateway's `tls.frontend`.
-    pub(super) frontend_validation: Value,
-}
+    pub(super) struct ListenerTls {
+        pub(super) mode: Option<String>,
+        pub(super) certificate_refs: Vec<ObjectRef>,
+        pub(super) options: BTreeMap<String, Value>,
+        /// Where experimental releases had the Gateway's `tls.frontend`.
+        pub(super) frontend_validation: Value,
+    }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct AllowedRoutes {
-    pub(super) namespaces: Namespaces,
-    pub(super) kinds: Vec<ObjectRef>,
-}
+    pub(super) struct AllowedRoutes {
+        pub(super) namespaces: Namespaces,
+        pub(super) kinds: Vec<ObjectRef>,
+    }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Namespaces {
-    pub(super) from: Option<String>,
-    pub(super) selector: Option<Selector>,
+    pub(super) struct Namespaces {
+        pub(super) from: Option<String>,
+        pub(super) selector: Option<Selector>,
+    }
+
+    struct WrittenSelector {
+        match_labels: BTreeMap<String, String>,
+        match_expressions: Vec<Expression>,
+    }
+
+    struct Expression {
+        key: String,
+        operator: String,
+        values: Vec<String>,
+    }
+
+    /// Any of the API's references; each kind of reference has some of these fields.
+    pub(super) struct ObjectRef {
+        pub(super) group: Option<String>,
+        pub(super) kind: Option<String>,
+        pub(super) namespace: Option<String>,
+        pub(super) name: String,
+        pub(super) section_name: Option<String>,
+        pub(super) port: Option<i64>,
+        pub(super) weight: Option<i64>,
+        pub(super) filters: Vec<Filter>,
+    }
+
+    /// A route of any kind.
+    pub struct Route {
+        /// `HTTPRoute`, `GRPCRoute`, `TLSRoute`, `TCPRoute` or `UDPRoute`.
+        pub kind: String,
+        /// Its metadata.
+        pub metadata: Metadata,
+        pub(super) spec: RouteSpec,
+        pub(super) status: Value,
+    }
+
+    pub(super) struct RouteSpec {
+        /// As written, since a status repeats them.
+        pub(super) parent_refs: Vec<Value>,
+        pub(super) hostnames: Vec<String>,
+        pub(super) rules: Vec<RouteRule>,
+    }
+
+    pub(super) struct RouteRule {
+        pub(super) matches: Vec<RouteMatch>,
+        pub(super) filters: Vec<Filter>,
+        pub(super) backend_refs: Vec<ObjectRef>,
+        pub(super) timeouts: RuleTimeouts,
+        pub(super) retry: Value,
+        pub(super) session_persistence: Value,
+    }
+
+    pub(super) struct RuleTimeouts {
+        pub(super) request: Option<String>,
+        pub(super) backend_request: Option<String>,
+    }
+
+    pub(super) struct RouteMatch {
+        pub(super) path: Option<Pair>,
+        /// A string in an HTTPRoute, an object in a GRPCRoute.
+        pub(super) method: Value,
+        pub(super) headers: Vec<Pair>,
+        pub(super) query_params: Vec<Pair>,
+    }
+
+    /// A match or a header.
+    pub(super) struct Pair {
+        pub(super) r#type: Option<String>,
+        pub(super) name: String,
+        pub(super) value: Option<String>,
+    }
+
+    pub(super) struct Filter {
+        pub(super) r#type: String,
+        pub(super) request_header_modifier: Option<HeaderFilter>,
+        pub(super) response_header_modifier: Option<HeaderFilter>,
+        pub(super) request_redirect: Option<UrlFilter>,
+        pub(super) url_rewrite: Option<UrlFilter>,
+        pub(super) cors: Option<CorsFilter>,
+        pub(super) request_mirror: Option<MirrorFilter>,
+    }
+
+    pub(super) struct MirrorFilter {
+        pub(super) backend_ref: ObjectRef,
+        pub(super) percent: Option<i64>,
+        pub(super) fraction: Option<Fraction>,
+    }
+
+    pub(super) struct Fraction {
+        pub(super) numerator: i64,
+        pub(super) denominator: Option<i64>,
+    }
+
+    pub(super) struct HeaderFilter {
+        pub(super) set: Vec<Pair>,
+        pub(super) add: Vec<Pair>,
+        pub(super) remove: Vec<String>,
+    }
+
+    /// A redirect or a rewrite.
+    pub(super) struct UrlFilter {
+        pub(super) scheme: Option<String>,
+        pub(super) hostname: Option<String>,
+        pub(super) port: Option<i64>,
+        pub(super) path: Option<PathModifier>,
+        pub(super) status_code: Option<i64>,
+    }
+
+    pub(super) struct PathModifier {
+        pub(super) r#type: String,
+        pub(super) replace_full_path: Option<String>,
+        pub(super) replace_prefix_match: Option<String>,
+    }
+
+    pub(super) struct CorsFilter {
+        pub(super) allow_origins: Vec<String>,
+        pub(super) allow_methods: Vec<String>,
+        pub(super) allow_headers: Vec<String>,
+        pub(super) expose_headers: Vec<String>,
+        pub(super) allow_credentials: bool,
+        pub(super) max_age: Option<i64>,
+    }
+
+    /// A ReferenceGrant.
+    pub struct ReferenceGrant {
+        metadata: Metadata,
+        spec: GrantSpec,
+    }
+
+    struct GrantSpec {
+        from: Vec<ObjectRef>,
+        to: Vec<ObjectRef>,
+    }
 }
 
 /// A label selector. One with an unknown operator selects nothing.
 #[derive(Debug, Deserialize)]
 #[serde(from = "WrittenSelector")]
 pub(super) struct Selector(LabelSelector);
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct WrittenSelector {
-    match_labels: BTreeMap<String, String>,
-    match_expressions: Vec<Expression>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Expression {
-    key: String,
-    operator: String,
-    values: Vec<String>,
-}
-
-/// Any of the API's references; each kind of reference has some of these fields.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct ObjectRef {
-    pub(super) group: Option<String>,
-    pub(super) kind: Option<String>,
-    pub(super) namespace: Option<String>,
-    pub(super) name: String,
-    pub(super) section_name: Option<String>,
-    pub(super) port: Option<i64>,
-    pub(super) weight: Option<i64>,
-    pub(super) filters: Vec<Filter>,
-}
-
-/// A route of any kind.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct Route {
-    /// `HTTPRoute`, `GRPCRoute`, `TLSRoute`, `TCPRoute` or `UDPRoute`.
-    pub kind: String,
-    /// Its metadata.
-    pub metadata: Metadata,
-    pub(super) spec: RouteSpec,
-    pub(super) status: Value,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct RouteSpec {
-    /// As written, since a status repeats them.
-    pub(super) parent_refs: Vec<Value>,
-    pub(super) hostnames: Vec<String>,
-    pub(super) rules: Vec<RouteRule>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct RouteRule {
-    pub(super) matches: Vec<RouteMatch>,
-    pub(super) filters: Vec<Filter>,
-    pub(super) backend_refs: Vec<ObjectRef>,
-    pub(super) timeouts: RuleTimeouts,
-    pub(super) retry: Value,
-    pub(super) session_persistence: Value,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct RuleTimeouts {
-    pub(super) request: Option<String>,
-    pub(super) backend_request: Option<String>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct RouteMatch {
-    pub(super) path: Option<Pair>,
-    /// A string in an HTTPRoute, an object in a GRPCRoute.
-    pub(super) method: Value,
-    pub(super) headers: Vec<Pair>,
-    pub(super) query_params: Vec<Pair>,
-}
-
-/// A match or a header.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Pair {
-    pub(super) r#type: Option<String>,
-    pub(super) name: String,
-    pub(super) value: Option<String>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct Filter {
-    pub(super) r#type: String,
-    pub(super) request_header_modifier: Option<HeaderFilter>,
-    pub(super) response_header_modifier: Option<HeaderFilter>,
-    pub(super) request_redirect: Option<UrlFilter>,
-    pub(super) url_rewrite: Option<UrlFilter>,
-    pub(super) cors: Option<CorsFilter>,
-    pub(super) request_mirror: Option<MirrorFilter>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct MirrorFilter {
-    pub(super) backend_ref: ObjectRef,
-    pub(super) percent: Option<i64>,
-    pub(super) fraction: Option<Fraction>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Fraction {
-    pub(super) numerator: i64,
-    pub(super) denominator: Option<i64>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct HeaderFilter {
-    pub(super) set: Vec<Pair>,
-    pub(super) add: Vec<Pair>,
-    pub(super) remove: Vec<String>,
-}
-
-/// A redirect or a rewrite.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct UrlFilter {
-    pub(super) scheme: Option<String>,
-    pub(super) hostname: Option<String>,
-    pub(super) port: Option<i64>,
-    pub(super) path: Option<PathModifier>,
-    pub(super) status_code: Option<i64>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct PathModifier {
-    pub(super) r#type: String,
-    pub(super) replace_full_path: Option<String>,
-    pub(super) replace_prefix_match: Option<String>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct CorsFilter {
-    pub(super) allow_origins: Vec<String>,
-    pub(super) allow_methods: Vec<String>,
-    pub(super) allow_headers: Vec<String>,
-    pub(super) expose_headers: Vec<String>,
-    pub(super) allow_credentials: bool,
-    pub(super) max_age: Option<i64>,
-}
-
-/// A ReferenceGrant.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct ReferenceGrant {
-    metadata: Metadata,
-    spec: GrantSpec,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct GrantSpec {
-    from: Vec<ObjectRef>,
-    to: Vec<ObjectRef>,
-}
 
 impl GatewayClass {
     /// Whether it names the built-in controller.

@@ -20,42 +20,36 @@ use crate::translation::{Metadata, Reference};
 /// The CRD's limit.
 const ANCESTORS_MAX: usize = 16;
 
-/// A BackendTLSPolicy.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct BackendTlsPolicy {
-    /// Its metadata.
-    pub metadata: Metadata,
-    spec: Spec,
-    status: Value,
-}
+api_structs! {
+    /// A BackendTLSPolicy.
+    pub struct BackendTlsPolicy {
+        /// Its metadata.
+        pub metadata: Metadata,
+        spec: Spec,
+        status: Value,
+    }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Spec {
-    target_refs: Vec<ObjectRef>,
-    /// Of the first experimental version, whose other fields are not read.
-    target_ref: Option<ObjectRef>,
-    validation: Validation,
-    options: serde_json::Map<String, Value>,
-}
+    struct Spec {
+        target_refs: Vec<ObjectRef>,
+        /// Of the first experimental version, whose other fields are not read.
+        target_ref: Option<ObjectRef>,
+        validation: Validation,
+        options: serde_json::Map<String, Value>,
+    }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Validation {
-    ca_certificate_refs: Vec<ObjectRef>,
-    #[serde(rename = "wellKnownCACertificates")]
-    well_known: String,
-    hostname: String,
-    subject_alt_names: Vec<AltName>,
-}
+    struct Validation {
+        ca_certificate_refs: Vec<ObjectRef>,
+        #[serde(rename = "wellKnownCACertificates")]
+        well_known: String,
+        hostname: String,
+        subject_alt_names: Vec<AltName>,
+    }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct AltName {
-    r#type: String,
-    hostname: String,
-    uri: String,
+    struct AltName {
+        r#type: String,
+        hostname: String,
+        uri: String,
+    }
 }
 
 /// The policies, as the routes of one Gateway meet them.

@@ -18,65 +18,51 @@ pub struct Ingress {
     pub(super) spec: Spec,
 }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct Spec {
-    ingress_class_name: Option<String>,
-    pub(super) default_backend: Option<Backend>,
-    pub(super) tls: Vec<Tls>,
-    pub(super) rules: Vec<HostRule>,
-    /// Whether it has the ACME annotation and no `tls` of its own.
-    #[serde(skip)]
-    pub(super) is_tls_implied: bool,
-}
+api_structs! {
+    pub(super) struct Spec {
+        ingress_class_name: Option<String>,
+        pub(super) default_backend: Option<Backend>,
+        pub(super) tls: Vec<Tls>,
+        pub(super) rules: Vec<HostRule>,
+        /// Whether it has the ACME annotation and no `tls` of its own.
+        #[serde(skip)]
+        pub(super) is_tls_implied: bool,
+    }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct Tls {
-    pub(super) hosts: Vec<String>,
-    pub(super) secret_name: String,
-}
+    pub(super) struct Tls {
+        pub(super) hosts: Vec<String>,
+        pub(super) secret_name: String,
+    }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct HostRule {
-    pub(super) host: String,
-    http: Option<Http>,
-}
+    pub(super) struct HostRule {
+        pub(super) host: String,
+        http: Option<Http>,
+    }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Http {
-    paths: Option<Vec<Path>>,
-}
+    struct Http {
+        paths: Option<Vec<Path>>,
+    }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct Path {
-    pub(super) path: String,
-    pub(super) path_type: Option<String>,
-    pub(super) backend: Backend,
-}
+    pub(super) struct Path {
+        pub(super) path: String,
+        pub(super) path_type: Option<String>,
+        pub(super) backend: Backend,
+    }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Backend {
-    /// `None` if the backend is a `resource`.
-    pub(super) service: Option<ServiceBackend>,
-}
+    pub(super) struct Backend {
+        /// `None` if the backend is a `resource`.
+        pub(super) service: Option<ServiceBackend>,
+    }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct ServiceBackend {
-    pub(super) name: String,
-    pub(super) port: ServicePort,
-}
+    pub(super) struct ServiceBackend {
+        pub(super) name: String,
+        pub(super) port: ServicePort,
+    }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct ServicePort {
-    pub(super) name: String,
-    pub(super) number: i64,
+    pub(super) struct ServicePort {
+        pub(super) name: String,
+        pub(super) number: i64,
+    }
 }
 
 impl HostRule {

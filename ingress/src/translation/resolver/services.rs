@@ -3,8 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use serde::Deserialize;
-
 use super::Port;
 use crate::route_table::Protocol;
 use crate::translation::ingress::foreign;
@@ -14,56 +12,44 @@ pub(in crate::translation) const CONSENT: &str = "kontiki.io/authenticate-for";
 const SCHEME: &str = "traefik.ingress.kubernetes.io/service.serversscheme";
 const IGNORED_REPORTED_MAX: usize = 8;
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct WrittenService {
-    metadata: ServiceMetadata,
-    spec: ServiceSpec,
-}
+api_structs! {
+    struct WrittenService {
+        metadata: ServiceMetadata,
+        spec: ServiceSpec,
+    }
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct ServiceSpec {
-    r#type: String,
-    ports: Option<Vec<NamedPort>>,
-    ip_families: Option<Vec<String>>,
-}
+    struct ServiceSpec {
+        r#type: String,
+        ports: Option<Vec<NamedPort>>,
+        ip_families: Option<Vec<String>>,
+    }
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct NamedPort {
-    name: Option<String>,
-    pub(super) port: Option<i64>,
-    protocol: Option<String>,
-    pub(super) app_protocol: Option<String>,
-}
+    pub(super) struct NamedPort {
+        name: Option<String>,
+        pub(super) port: Option<i64>,
+        protocol: Option<String>,
+        pub(super) app_protocol: Option<String>,
+    }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct EndpointSlice {
-    ports: Option<Vec<NamedPort>>,
-    endpoints: Option<Vec<Endpoint>>,
-}
+    struct EndpointSlice {
+        ports: Option<Vec<NamedPort>>,
+        endpoints: Option<Vec<Endpoint>>,
+    }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Endpoint {
-    addresses: Option<Vec<String>>,
-    conditions: Conditions,
-}
+    struct Endpoint {
+        addresses: Option<Vec<String>>,
+        conditions: Conditions,
+    }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Conditions {
-    ready: Option<bool>,
-    serving: Option<bool>,
-    terminating: Option<bool>,
-}
+    struct Conditions {
+        ready: Option<bool>,
+        serving: Option<bool>,
+        terminating: Option<bool>,
+    }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct ServiceMetadata {
-    annotations: Option<BTreeMap<String, Option<String>>>,
+    struct ServiceMetadata {
+        annotations: Option<BTreeMap<String, Option<String>>>,
+    }
 }
 
 impl NamedPort {
