@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::config::Profile;
 use crate::facts::{AffinityTerm, PodInfo, affinity_terms};
-use crate::plugin::{Candidate, Cycle, Reason};
+use crate::plugin::{Candidate, Reason};
 use crate::plugins::dynamic_resources::DeviceClaims;
 use crate::plugins::volume_binding::Claims;
 use crate::plugins::volume_restrictions::Restrictions;
@@ -72,7 +72,9 @@ pub fn schedule(pod: &Candidate<'_>, snapshot: &Snapshot, seed: u64) -> Result<D
 
 /// A cycle under a profile, with what its plugins prepare once for all nodes.
 pub(crate) struct Attempt<'a> {
-    pub(crate) cycle: Cycle<'a>,
+    pub(crate) candidate: &'a Candidate<'a>,
+    pub(crate) snapshot: &'a Snapshot,
+    pub(crate) spread: Spread,
     pub(crate) pod: &'a PodInfo,
     pub(crate) profile: &'a Profile,
     /// The terms of placed pods that select the pod.
@@ -111,14 +113,13 @@ impl<'a> Attempt<'a> {
     ) -> Self {
         let spread =
             Spread::new(pod, candidate.spec, snapshot, &profile.default_constraints, profile.built_in_constraints);
-        let cycle = Cycle { pod: candidate, snapshot, spread };
         let placed_terms = snapshot.terms_selecting(&pod.placed);
         let affinity = inter_pod_affinity::Required::new(pod, snapshot, &placed_terms);
         let (claims, restrictions) =
             (Claims::new(candidate.uid, pod, &snapshot.storage), Restrictions::new(pod, snapshot));
         let devices = DeviceClaims::new(candidate, pod, &snapshot.devices)
             .filter(|_| profile.filters.contains(&Plugin::DynamicResources));
-        Self { cycle, pod, profile, placed_terms, affinity, claims, restrictions, devices }
+        Self { candidate, snapshot, spread, pod, profile, placed_terms, affinity, claims, restrictions, devices }
     }
 
     pub(crate) fn decide(&self, seed: u64) -> Result<Decision, Failure<'a>> {
@@ -134,7 +135,7 @@ impl<'a> Attempt<'a> {
 
     /// Nodes that may take the pod: at least one, and no more than the profile wants scored.
     pub(crate) fn feasible(&self, seed: u64) -> Result<Vec<NodeRef<'a>>, Failure<'a>> {
-        let snapshot = self.cycle.snapshot;
+        let snapshot = self.snapshot;
         let all = snapshot.nodes.usable();
         let mut failure = Failure { why: Unschedulable::among(all), blocked: None, resolvable: Vec::new() };
         if self.claims.blocked.is_some() && self.profile.filters.contains(&Plugin::VolumeBinding) {
@@ -144,12 +145,12 @@ impl<'a> Attempt<'a> {
         }
         self.check_devices(all)?;
         let usable = |name: &str| snapshot.nodes.named(name).filter(|node| !node.facts.deleting);
-        let nominated = snapshot.nomination(self.cycle.pod.uid).and_then(usable);
+        let nominated = snapshot.nomination(self.candidate.uid).and_then(usable);
         if let Some(node) = nominated.filter(|node| self.refusal(*node).is_none()) {
             return Ok(vec![node]);
         }
         let by_affinity = self.profile.filters.contains(&Plugin::NodeAffinity);
-        let feasible = match node_affinity::named_nodes(self.cycle.pod.spec).filter(|_| by_affinity) {
+        let feasible = match node_affinity::named_nodes(self.candidate.spec).filter(|_| by_affinity) {
             None => self.search(snapshot.nodes.sample(seed), &mut failure),
             Some(names) => {
                 failure.blocked = names.is_empty().then(|| Rejection::NodeAffinityConflict.into());

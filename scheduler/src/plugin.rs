@@ -5,8 +5,7 @@ use std::fmt;
 use k8s_openapi::api::core::v1::PodSpec;
 
 use crate::rejection::Rejection;
-use crate::snapshot::{NodeFacts, NodeInfo, NodeRef, Placed, Snapshot};
-use crate::spread::Spread;
+use crate::snapshot::{NodeFacts, NodeInfo, NodeRef, Placed};
 
 /// The best a node can score.
 pub const SCORE_MAX: i64 = 100;
@@ -55,16 +54,6 @@ pub struct Candidate<'a> {
     pub spec: &'a PodSpec,
 }
 
-/// What all plugins of one cycle share.
-pub struct Cycle<'a> {
-    /// The pod.
-    pub pod: &'a Candidate<'a>,
-    /// The cluster.
-    pub snapshot: &'a Snapshot,
-    /// Counted once for all nodes.
-    pub spread: Spread,
-}
-
 /// A node under consideration.
 #[derive(Clone, Copy)]
 pub struct Target<'a> {
@@ -78,23 +67,6 @@ impl<'a> Target<'a> {
     pub(crate) fn of(node: NodeRef<'a>) -> Self {
         Self { facts: node.facts, info: &node.node.info }
     }
-}
-
-/// Something that may let a waiting pod fit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Change {
-    /// A node appeared.
-    NodeAdded,
-    /// A node has another amount of something.
-    NodeAllocatable,
-    /// A node has other labels.
-    NodeLabels,
-    /// A node has other taints, or may be scheduled to again.
-    NodeTaints,
-    /// A pod freed its place.
-    PodGone,
-    /// A pod came to a place.
-    PodPlaced,
 }
 
 /// The largest becomes 100, or 0 when fewer is better.

@@ -43,7 +43,7 @@ pub(crate) fn preempt(
     failure: &Failure<'_>,
     is_leaving: impl Fn(&str, &PodInfo) -> bool,
 ) -> Preemption {
-    let (candidate, snapshot) = (attempt.cycle.pod, attempt.cycle.snapshot);
+    let (candidate, snapshot) = (attempt.candidate, attempt.snapshot);
     if candidate.spec.preemption_policy.as_deref() == Some("Never") {
         return Preemption::NotEligible("not eligible due to preemptionPolicy=Never.");
     }
@@ -81,7 +81,7 @@ pub(crate) fn preempt(
 }
 
 fn lower_pods<'a>(attempt: &Attempt<'a>, node: NodeRef<'a>) -> impl Iterator<Item = (&'a str, &'a Arc<PodInfo>)> {
-    let (priority, snapshot) = (attempt.pod.priority(), attempt.cycle.snapshot);
+    let (priority, snapshot) = (attempt.pod.priority(), attempt.snapshot);
     let any = node.node.priorities.first_key_value().is_some_and(|(lowest, _)| *lowest < priority);
     let pods = any.then_some(&node.node.info.pods).into_iter().flatten();
     let lower = pods.filter(move |(_, placed)| placed.facts.priority < priority);
@@ -105,7 +105,7 @@ fn select_victims<'a>(attempt: &Attempt<'a>, node: NodeRef<'a>) -> Result<Choice
     let mut left = BTreeMap::new();
     let mut exceeds_budget = |pod: &PodInfo| {
         let mut exceeds = false;
-        for (key, allowed) in attempt.cycle.snapshot.budgets.covering(&pod.name, &pod.placed) {
+        for (key, allowed) in attempt.snapshot.budgets.covering(&pod.name, &pod.placed) {
             let left = left.entry(key).or_insert(allowed);
             *left -= 1;
             exceeds |= *left < 0;

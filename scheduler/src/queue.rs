@@ -92,7 +92,7 @@ impl Queue {
         }
         let before = self.detach(uid);
         self.arrivals += 1;
-        let (attempts, first_tried) = before.map_or((0, None), |(queued, _)| (queued.attempts, queued.first_tried));
+        let (attempts, first_tried) = before.map_or((0, None), |queued| (queued.attempts, queued.first_tried));
         let queued = Queued { key, uid: uid.into(), priority, attempts, arrival: self.arrivals, first_tried };
         self.activate(queued);
     }
@@ -163,7 +163,7 @@ impl Queue {
 
     /// A held pod begins again after its back-off, which is short if `soon`.
     pub(crate) fn release(&mut self, uid: &str, soon: bool, now: Instant) {
-        let Some((queued, _)) = self.detach(uid) else { return };
+        let Some(queued) = self.detach(uid) else { return };
         let delays = if soon { BackOff { first: CACHE_LAG, ..self.delays } } else { self.delays };
         let ends = now + delays.after(queued.attempts.saturating_sub(1));
         self.pods.insert(uid.into(), (queued, Place::BackOff(ends)));
@@ -177,7 +177,7 @@ impl Queue {
     /// A held or unschedulable pod is tried again without back-off.
     pub(crate) fn activate_now(&mut self, uid: &str) {
         if matches!(self.pods.get(uid), Some((_, Place::BackOff(_) | Place::Unschedulable)))
-            && let Some((queued, _)) = self.detach(uid)
+            && let Some(queued) = self.detach(uid)
         {
             self.activate(queued);
         }
@@ -198,16 +198,6 @@ impl Queue {
         }
     }
 
-    /// How many pods wait, in all.
-    pub fn len(&self) -> usize {
-        self.pods.len()
-    }
-
-    /// True when none waits.
-    pub fn is_empty(&self) -> bool {
-        self.pods.is_empty()
-    }
-
     fn promote(&mut self, now: Instant) {
         while let Some((_, uid)) = self.by_deadline.first().filter(|(deadline, _)| *deadline <= now).cloned() {
             self.wake(&uid, now);
@@ -216,7 +206,7 @@ impl Queue {
             if at > now {
                 return;
             }
-            if let Some((queued, _)) = self.detach(&uid) {
+            if let Some(queued) = self.detach(&uid) {
                 self.activate(queued);
             }
         }
@@ -238,7 +228,7 @@ impl Queue {
         }
     }
 
-    fn detach(&mut self, uid: &str) -> Option<(Queued, Place)> {
+    fn detach(&mut self, uid: &str) -> Option<Queued> {
         let (queued, place) = self.pods.remove(uid)?;
         match place {
             Place::Active => self.active.remove(&queued),
@@ -248,7 +238,7 @@ impl Queue {
             Place::Unschedulable => drop(self.unpark(uid)),
             Place::InFlight => {}
         }
-        Some((queued, place))
+        Some(queued)
     }
 
     fn unpark(&mut self, uid: &str) -> Option<Refused> {
@@ -267,7 +257,8 @@ impl Queue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plugin::Change;
+    use crate::facts::PodInfo;
+    use crate::placed::Placed;
 
     fn refused_by(plugin: &'static str) -> Interest {
         Interest { plugins: BTreeSet::from([plugin]), selectors: Vec::new() }
@@ -291,22 +282,23 @@ mod tests {
         let mut queue = queue(&[("a", 0), ("b", 5), ("c", 0), ("d", 5)]);
         let order: Vec<_> = std::iter::from_fn(|| pop(&mut queue, now)).collect();
         assert_eq!(order, ["b", "d", "a", "c"]);
-        assert_eq!(queue.len(), 4, "all are in flight");
+        assert_eq!(queue.pods.len(), 4, "all are in flight");
     }
 
     #[test]
     fn a_refused_pod_comes_back_when_something_changes_that_matters() {
+        let other = PodInfo::bare(Placed { namespace: "a".into(), labels: Arc::default(), facts: Arc::default() });
         let begin = Instant::now();
         let at = |seconds| begin + Duration::from_secs(seconds);
         let mut queue = queue(&[("a", 0)]);
         pop(&mut queue, at(0));
         queue.park("a", refused_by("NodeResourcesFit"), at(0));
-        queue.notify(Event::Any(Change::NodeLabels), at(5));
+        queue.notify(Event::NodeLabels, at(5));
         assert_eq!(pop(&mut queue, at(5)), None);
-        queue.notify(Event::Any(Change::PodGone), at(6));
+        queue.notify(Event::PodLeft { pod: &other, freed: true }, at(6));
         assert_eq!(pop(&mut queue, at(6)).as_deref(), Some("a"));
         queue.park("a", refused_by("NodeResourcesFit"), at(6));
-        queue.notify(Event::Any(Change::PodGone), at(6));
+        queue.notify(Event::PodLeft { pod: &other, freed: true }, at(6));
         assert_eq!(pop(&mut queue, at(6)), None, "the second back-off is two seconds");
         assert_eq!(queue.next_wake(), Some(at(8)));
         assert_eq!(pop(&mut queue, at(8)).as_deref(), Some("a"));
@@ -339,7 +331,7 @@ mod tests {
         queue.remove("a");
         queue.retry("a", begin);
         queue.remove("b");
-        assert!(queue.is_empty() && pop(&mut queue, begin + BACK_OFF.most).is_none());
+        assert!(queue.pods.is_empty() && pop(&mut queue, begin + BACK_OFF.most).is_none());
     }
 
     #[test]

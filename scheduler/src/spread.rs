@@ -11,7 +11,7 @@ use crate::snapshot::{NodeRef, Query, Scope, Snapshot, Tally};
 
 /// The constraints of a pod, with how many matching pods each domain has.
 #[derive(Default)]
-pub struct Spread {
+pub(crate) struct Spread {
     pub(crate) hard: Vec<Hard>,
     pub(crate) soft: Vec<Counted>,
     /// The constraints are the built-in ones, which also apply to nodes that lack one of their labels.

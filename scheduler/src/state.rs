@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::config::{Profile, SchedulerConfiguration};
 use crate::cycle::{Attempt, Decision, Failure};
 use crate::facts::{NodeDetails, PodInfo, TermKind};
-use crate::plugin::{Candidate, Change};
+use crate::plugin::Candidate;
 use crate::plugins::Plugin;
 use crate::plugins::dynamic_resources::{DevicePlan, Release};
 use crate::plugins::volume_binding::Advice;
@@ -343,7 +343,7 @@ impl State {
             let preempts = profile.preempts && failure.why.nodes > 0 && releases.is_empty();
             let preemption = preempts.then(|| preempt(&attempt, &failure, is_leaving));
             let required = pod.terms.iter().filter(|term| !matches!(term.kind, TermKind::Preferred(_)));
-            let selectors = required.map(|term| &term.selector).chain(attempt.cycle.spread.selectors());
+            let selectors = required.map(|term| &term.selector).chain(attempt.spread.selectors());
             let mut plugins = failure.why.plugins.clone();
             if let Some(Preemption::Impossible(why)) = &preemption {
                 // What stands in the way once the victims are gone may change, too.
@@ -453,13 +453,13 @@ fn excess(pod: &PodInfo, spec: &PodSpec) -> Option<String> {
 
 fn differences(before: Option<&NodeFacts>, after: Option<&NodeFacts>) -> Vec<Event<'static>> {
     let Some(after) = after else { return vec![Event::NodeRemoved] };
-    let Some(before) = before else { return vec![Event::Any(Change::NodeAdded)] };
+    let Some(before) = before else { return vec![Event::NodeAdded] };
     let changes = [
-        (before.allocatable != after.allocatable || before.pods_max != after.pods_max, Change::NodeAllocatable),
-        (before.labels != after.labels, Change::NodeLabels),
-        (before.taints != after.taints || before.unschedulable != after.unschedulable, Change::NodeTaints),
+        (before.allocatable != after.allocatable || before.pods_max != after.pods_max, Event::NodeAllocatable),
+        (before.labels != after.labels, Event::NodeLabels),
+        (before.taints != after.taints || before.unschedulable != after.unschedulable, Event::NodeTaints),
     ];
-    changes.into_iter().filter_map(|(changed, change)| changed.then_some(Event::Any(change))).collect()
+    changes.into_iter().filter_map(|(changed, event)| changed.then_some(event)).collect()
 }
 
 #[cfg(test)]

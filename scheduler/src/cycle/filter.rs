@@ -41,8 +41,8 @@ impl Trial<'_> {
     }
 
     fn adjust(&mut self, pod: &PodInfo, change: i64) {
-        let Attempt { cycle, affinity, restrictions, .. } = self.attempt;
-        cycle.spread.adjust(&mut self.delta.spread, cycle.snapshot, self.node, pod, change);
+        let Attempt { snapshot, spread, affinity, restrictions, .. } = self.attempt;
+        spread.adjust(&mut self.delta.spread, snapshot, self.node, pod, change);
         affinity.adjust(&mut self.delta.affinity, self.node, pod, change);
         restrictions.adjust(&mut self.delta.sole_claims, pod, change);
     }
@@ -66,8 +66,8 @@ impl Attempt<'_> {
     /// they may never come.
     fn refusal_with(&self, node: NodeRef<'_>, info: &NodeInfo, delta: &Delta) -> Option<(Plugin, Refusal)> {
         let mut reserved = None;
-        for (uid, nominee) in self.cycle.snapshot.nominees(&node.facts.name) {
-            if uid != self.cycle.pod.uid && nominee.priority() >= self.pod.priority() {
+        for (uid, nominee) in self.snapshot.nominees(&node.facts.name) {
+            if uid != self.candidate.uid && nominee.priority() >= self.pod.priority() {
                 let copy = || Trial { attempt: self, node, info: info.clone(), delta: delta.clone() };
                 reserved.get_or_insert_with(copy).add(uid, nominee);
             }
@@ -77,26 +77,25 @@ impl Attempt<'_> {
     }
 
     fn run_filters(&self, node: NodeRef<'_>, info: &NodeInfo, delta: &Delta) -> Option<(Plugin, Refusal)> {
-        let (cycle, target) = (&self.cycle, Target { facts: node.facts, info });
+        let spec = self.candidate.spec;
+        let target = Target { facts: node.facts, info };
 
         for plugin in &self.profile.filters {
             let refusal = match plugin {
-                Plugin::NodeUnschedulable => node_unschedulable::filter(cycle.pod.spec, node.facts),
-                Plugin::NodeName => node_name::filter(cycle.pod.spec, node.facts),
-                Plugin::TaintToleration => taint_toleration::filter(cycle.pod.spec, node.facts),
+                Plugin::NodeUnschedulable => node_unschedulable::filter(spec, node.facts),
+                Plugin::NodeName => node_name::filter(spec, node.facts),
+                Plugin::TaintToleration => taint_toleration::filter(spec, node.facts),
                 Plugin::NodeAffinity => node_affinity::filter_added(self.profile.added_affinity.as_ref(), node.facts)
-                    .or_else(|| node_affinity::filter(cycle.pod.spec, node.facts)),
+                    .or_else(|| node_affinity::filter(spec, node.facts)),
                 Plugin::NodePorts => node_ports::filter(&self.pod.placed.facts.host_ports, info),
                 Plugin::NodeResourcesFit => self.profile.fit.filter(&self.pod.placed.facts, target, |resource| {
                     self.devices.as_ref().is_some_and(|devices| devices.provides(resource, node.facts))
                 }),
                 Plugin::VolumeRestrictions => self.restrictions.filter(info, delta.sole_claims),
-                Plugin::NodeVolumeLimits => {
-                    node_volume_limits::filter(self.pod, cycle.snapshot, &node.facts.name, info)
-                }
+                Plugin::NodeVolumeLimits => node_volume_limits::filter(self.pod, self.snapshot, &node.facts.name, info),
                 Plugin::VolumeBinding => self.claims.filter(node.facts),
                 Plugin::VolumeZone => volume_zone::filter(&self.claims, node.facts),
-                Plugin::PodTopologySpread => cycle.spread.filter(node, &delta.spread),
+                Plugin::PodTopologySpread => self.spread.filter(node, &delta.spread),
                 Plugin::InterPodAffinity => self.affinity.filter(node, &delta.affinity),
                 Plugin::DynamicResources => self.devices.as_ref().and_then(|devices| devices.filter(node)),
                 _ => None,

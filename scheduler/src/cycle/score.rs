@@ -24,8 +24,8 @@ impl Attempt<'_> {
 
     /// One plugin's scores, from 0 to 100; `None` if it has nothing to say about this pod.
     fn score(&self, plugin: Plugin, nodes: &[NodeRef<'_>]) -> Option<Vec<i64>> {
-        let Self { cycle, pod, profile, placed_terms, .. } = self;
-        let (facts, spec) = (&pod.placed.facts, cycle.pod.spec);
+        let Self { candidate, snapshot, spread, pod, profile, placed_terms, .. } = self;
+        let (facts, spec) = (&pod.placed.facts, candidate.spec);
         let targets = nodes.iter().copied().map(Target::of);
         match plugin {
             Plugin::TaintToleration => {
@@ -47,11 +47,11 @@ impl Attempt<'_> {
                 .then(|| targets.map(|target| balanced_allocation::score(&profile.balanced, facts, target)).collect()),
             Plugin::VolumeBinding => (!pod.volumes.claims.is_empty())
                 .then(|| targets.map(|target| self.claims.score(target.facts)).collect()),
-            Plugin::PodTopologySpread => cycle.spread.score(nodes),
+            Plugin::PodTopologySpread => spread.score(nodes),
             Plugin::InterPodAffinity => {
-                inter_pod_affinity::score(pod, cycle.snapshot, placed_terms, profile.pod_affinity, nodes)
+                inter_pod_affinity::score(pod, snapshot, placed_terms, profile.pod_affinity, nodes)
             }
-            Plugin::ImageLocality => image_locality::score(spec, cycle.snapshot, nodes),
+            Plugin::ImageLocality => image_locality::score(spec, snapshot, nodes),
             Plugin::DynamicResources => self.devices.as_ref().map(|devices| devices.score(nodes)),
             _ => None,
         }

@@ -3,15 +3,18 @@
 use std::collections::BTreeSet;
 
 use crate::facts::{PodInfo, TermKind};
-use crate::plugin::Change;
 use crate::plugins::Plugin;
 use crate::selectors::PodSelector;
 
 /// Something that happened in the cluster.
 #[derive(Clone, Copy)]
 pub(crate) enum Event<'a> {
-    /// A change of which no more is known.
-    Any(Change),
+    NodeAdded,
+    /// A node has another amount of something.
+    NodeAllocatable,
+    NodeLabels,
+    /// A node has other taints, or may be scheduled to again.
+    NodeTaints,
     NodeRemoved,
     NamespaceLabels,
     /// There may be more storage, or more room for volumes on a node.
@@ -45,9 +48,9 @@ impl Interest {
         let concerns = |pod: &PodInfo| self.selectors.iter().any(|selector| selector.may_match(&pod.placed));
         let by_any = |plugins: &[Plugin]| plugins.iter().any(|plugin| self.plugins.contains(plugin.name()));
         match event {
-            Event::Any(Change::NodeAdded) => true,
-            Event::Any(Change::NodeAllocatable) => by_any(&[Plugin::NodeResourcesFit, Plugin::DynamicResources]),
-            Event::Any(Change::NodeLabels) => {
+            Event::NodeAdded => true,
+            Event::NodeAllocatable => by_any(&[Plugin::NodeResourcesFit, Plugin::DynamicResources]),
+            Event::NodeLabels => {
                 by_other_pods
                     || by_any(&[
                         Plugin::NodeAffinity,
@@ -56,11 +59,10 @@ impl Interest {
                         Plugin::DynamicResources,
                     ])
             }
-            Event::Any(Change::NodeTaints) => {
+            Event::NodeTaints => {
                 by_any(&[Plugin::NodeUnschedulable, Plugin::TaintToleration, Plugin::PodTopologySpread])
             }
-            Event::Any(Change::PodGone) => by_other_pods || by_any(&[Plugin::NodePorts, Plugin::NodeResourcesFit]),
-            Event::Any(Change::PodPlaced) | Event::NodeRemoved => by_other_pods,
+            Event::NodeRemoved => by_other_pods,
             Event::NamespaceLabels => by_affinity,
             Event::Storage => by_any(&[Plugin::VolumeBinding, Plugin::NodeVolumeLimits]),
             Event::Devices => by_any(&[Plugin::DynamicResources]),
