@@ -338,11 +338,9 @@ impl Writer {
 
     /// Whoever looks at a claim that no node can serve finds the reason there, too.
     fn advise(&self, job: &Job, waiting: &Waiting) {
-        let Some(recorder) = self.recorders.get(&job.info.scheduler) else { return };
         for (claim, advice) in &waiting.advice {
             let about = reference("PersistentVolumeClaim", &claim.key, &claim.uid);
-            let (reason, message) = ("FailedBinding".to_owned(), advice.clone());
-            recorder.record(event_recorder::Event { about, severity: Severity::Warning, reason, message });
+            self.record_about(&job.info, about, Severity::Warning, "FailedBinding", advice.clone());
         }
     }
 
@@ -398,7 +396,12 @@ impl Writer {
             resource_version: job.pod.metadata.resource_version.clone().filter(|_| *uid == *job.queued.uid),
             ..reference("Pod", key, uid)
         };
-        if let Some(recorder) = self.recorders.get(&job.info.scheduler) {
+        self.record_about(&job.info, about, severity, reason, message);
+    }
+
+    /// Records an Event in the name of the pod's scheduler profile.
+    fn record_about(&self, pod: &PodInfo, about: ObjectReference, severity: Severity, reason: &str, message: String) {
+        if let Some(recorder) = self.recorders.get(&pod.scheduler) {
             recorder.record(event_recorder::Event { about, severity, reason: reason.to_owned(), message });
         }
     }

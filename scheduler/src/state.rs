@@ -22,6 +22,7 @@ use crate::rejection::{PREEMPTION, placement_found};
 use crate::selectors::Labels;
 use crate::snapshot::{Choice, NodeFacts, Snapshot};
 
+mod claim_users;
 mod devices;
 mod volumes;
 
@@ -124,7 +125,7 @@ impl State {
     pub(crate) fn enqueue(&mut self, key: &Key, uid: &str, pod: &Arc<PodInfo>) {
         if self.waits(pod) {
             self.queue.add(key.clone(), uid, pod.priority());
-            self.claimants.add(uid, pod);
+            self.claimants.users.set(uid, pod.volumes.claim_keys().cloned().collect());
             self.snapshot.nominate(uid, pod.nominated.as_deref().map(|node| (node, pod.clone())));
         }
     }
@@ -171,7 +172,7 @@ impl State {
         self.uncertain.remove(uid);
         self.forget_claims(uid, now);
         self.release_devices(uid, now);
-        self.holders.watch(uid, Vec::new());
+        self.holders.users.set(uid, Vec::new());
         self.nominate(uid, None, now);
     }
 
@@ -267,7 +268,7 @@ impl State {
         self.expire_holds(now);
         let candidate = Candidate { uid, placed: pod.placed.clone(), spec };
         let (outcome, claims) = self.cycle(&candidate, pod, profile, seed);
-        self.holders.watch(uid, claims);
+        self.holders.users.set(uid, claims);
         let Chosen { decision, volumes, devices } = match outcome {
             Ok(chosen) => chosen,
             Err(refused) => return Some(Verdict::Wait(self.refuse(uid, pod, *refused, now))),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::Key;
-use client::event_recorder::{Event, Severity};
+use client::event_recorder::Severity;
 use tokio::time::Instant;
 
 use super::{SLOW_CYCLE, Writer, reference, writes};
@@ -54,13 +54,6 @@ async fn evict(writer: &Writer, chosen: &Move) -> bool {
         }
         Err(error) => (Severity::Warning, "FailedRebalance", format!("Could not be evicted from node {from}: {error}")),
     };
-    if let Some(recorder) = writer.recorders.get(&chosen.info.scheduler) {
-        recorder.record(Event {
-            about: reference("Pod", &key, &header.uid),
-            severity,
-            reason: reason.to_owned(),
-            message,
-        });
-    }
+    writer.record_about(&chosen.info, reference("Pod", &key, &header.uid), severity, reason, message);
     !matches!(outcome, Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409 | 429))
 }

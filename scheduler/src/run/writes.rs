@@ -105,7 +105,9 @@ pub(super) async fn preempt(
         "message": format!("{scheduler}: preempting to accommodate a higher priority pod"),
         "observedGeneration": generation,
     });
-    set_condition(client, key, uid, condition).await?;
+    let patch = json!({"metadata": {"uid": uid}, "status": {"conditions": [condition]}});
+    send(client, Method::PATCH, &path(key, "/status"), STRATEGIC_PATCH, &patch).await?;
+
     let options = json!({"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": uid}});
     send(client, Method::DELETE, &path(key, ""), JSON, &options).await
 }
@@ -146,11 +148,6 @@ pub(super) async fn reprieve(
         "type": "DisruptionTarget", "status": "False", "reason": null, "message": null, "lastTransitionTime": Time(now),
     });
     let patch = json!({"metadata": {"resourceVersion": revision.to_string()}, "status": {"conditions": [condition]}});
-    send(client, Method::PATCH, &path(key, "/status"), STRATEGIC_PATCH, &patch).await
-}
-
-async fn set_condition(client: &kube::Client, key: &Key, uid: &str, condition: Value) -> Result<(), kube::Error> {
-    let patch = json!({"metadata": {"uid": uid}, "status": {"conditions": [condition]}});
     send(client, Method::PATCH, &path(key, "/status"), STRATEGIC_PATCH, &patch).await
 }
 

@@ -4,7 +4,7 @@
 //! reservation. It is bound when the cache shows all its claims as reserved for it and their devices as ready. A write that changes an
 //! allocation names the claim's revision, so it can be repeated, and none takes effect once the claim has changed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use client::Key;
 use client::resource_claims::{CONSUMERS_MAX, PodClaim};
 use tokio::time::Instant;
 
+use super::claim_users::ClaimUsers;
 use super::{State, Verdict, WRITE_TIMEOUT, Waiting};
 use crate::config::Profile;
 use crate::facts::PodInfo;
@@ -35,30 +36,8 @@ const TEMPLATE_GRACE: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub(super) struct Holders {
     /// The pods in the queue on whose last cycle each claim bore.
-    by_claim: BTreeMap<Key, BTreeSet<Box<str>>>,
-    by_pod: BTreeMap<Box<str>, Vec<Key>>,
+    pub(super) users: ClaimUsers,
     reservations: BTreeMap<Box<str>, Reservation>,
-}
-
-impl Holders {
-    /// Replaces the claims whose changes concern a pod.
-    pub(super) fn watch(&mut self, uid: &str, keys: Vec<Key>) {
-        for key in self.by_pod.remove(uid).unwrap_or_default() {
-            if self.by_claim.get_mut(&key).is_some_and(|pods| pods.remove(uid) && pods.is_empty()) {
-                self.by_claim.remove(&key);
-            }
-        }
-        for key in &keys {
-            self.by_claim.entry(key.clone()).or_default().insert(uid.into());
-        }
-        if !keys.is_empty() {
-            self.by_pod.insert(uid.into(), keys);
-        }
-    }
-
-    fn users(&self, key: &Key) -> Vec<Box<str>> {
-        self.by_claim.get(key).into_iter().flatten().cloned().collect()
-    }
 }
 
 /// A pod that is assumed on a node and waits for its claims.
@@ -321,7 +300,7 @@ impl State {
 
     fn hold_ended(&mut self, key: &Key, now: Instant) {
         self.queue.notify(Event::Devices, now);
-        for uid in self.holders.users(key) {
+        for uid in self.holders.users.of(key) {
             self.queue.wake(&uid, now);
         }
     }
@@ -346,7 +325,7 @@ impl State {
 
     /// A refused pod does not wait for its back-off if the change `matters`: a claim often comes a moment after its pod.
     fn wake_users(&mut self, key: &Key, matters: bool) {
-        for uid in self.holders.users(key) {
+        for uid in self.holders.users.of(key) {
             self.check_devices(&uid);
             if matters && self.snapshot.assumed_on(&uid).is_none() {
                 self.queue.activate_now(&uid);
@@ -359,7 +338,7 @@ impl State {
         let matters = before.as_deref().map(outline) != claim.as_deref().map(outline);
         if before.is_some_and(|before| claim.as_ref().is_none_or(|claim| claim.uid != before.uid)) {
             // What was decided for a claim does not hold for the next of its name.
-            for uid in self.holders.users(key) {
+            for uid in self.holders.users.of(key) {
                 if let Some(reservation) =
                     self.holders.reservations.get_mut(&uid).filter(|it| it.claims.contains_key(key))
                 {

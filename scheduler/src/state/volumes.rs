@@ -12,8 +12,8 @@ use client::{Key, Resource};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use super::claim_users::ClaimUsers;
 use super::{State, Verdict, Waiting};
-use crate::facts::PodInfo;
 use crate::facts::storage::{CLAIMS, VOLUMES};
 use crate::plugin::Reason;
 use crate::queue::Event;
@@ -40,30 +40,8 @@ pub(crate) enum Written {
 #[derive(Default)]
 pub(super) struct Claimants {
     /// The pods in the queue that use each claim.
-    by_claim: BTreeMap<Key, BTreeSet<Box<str>>>,
-    by_pod: BTreeMap<Box<str>, Arc<PodInfo>>,
+    pub(super) users: ClaimUsers,
     reservations: BTreeMap<Box<str>, Reservation>,
-}
-
-impl Claimants {
-    pub(super) fn add(&mut self, uid: &str, pod: &Arc<PodInfo>) {
-        for claim in pod.volumes.claim_keys() {
-            self.by_claim.entry(claim.clone()).or_default().insert(uid.into());
-            self.by_pod.insert(uid.into(), pod.clone());
-        }
-    }
-
-    fn remove(&mut self, uid: &str) {
-        let Some(pod) = self.by_pod.remove(uid) else { return };
-        for claim in pod.volumes.claim_keys() {
-            if let Some(pods) = self.by_claim.get_mut(claim) {
-                pods.remove(uid);
-                if pods.is_empty() {
-                    self.by_claim.remove(claim);
-                }
-            }
-        }
-    }
 }
 
 /// A pod that is assumed on a node and waits for its claims.
@@ -193,7 +171,7 @@ impl State {
     /// The pod has left the queue.
     pub(super) fn forget_claims(&mut self, uid: &str, now: Instant) {
         self.release_volumes(uid, now, true);
-        self.claimants.remove(uid);
+        self.claimants.users.set(uid, Vec::new());
     }
 
     /// Gives a held pod its turn if there is nothing more to wait for.
@@ -212,7 +190,7 @@ impl State {
 
     /// A refused pod does not wait for its back-off if the change `matters`: a claim often comes a moment after its pod.
     fn wake_claimants(&mut self, claim: &Key, matters: bool) {
-        for uid in self.claimants.by_claim.get(claim).cloned().unwrap_or_default() {
+        for uid in self.claimants.users.of(claim) {
             self.check(&uid);
             if matters && self.queue.is_parked(&uid) {
                 self.queue.activate_now(&uid);
