@@ -27,7 +27,7 @@ use crate::{
     null,
     oci::{self, Runtime, Task},
     plan::{Bounds, Plan},
-    protocol::{ContainerRecord, ContainerSetup, EXIT_FILE, ExitRecord, Failure},
+    protocol::{ContainerRecord, ContainerSetup, EXIT_FILE, ExitRecord},
     sys::{self, Cloned},
     tap::Tap,
     terminal,
@@ -56,7 +56,7 @@ pub(crate) struct Container {
     /// The writing end of its standard input.
     stdin: Option<OwnedFd>,
     terminal: bool,
-    started_nanos: i64,
+    pub(crate) started_nanos: i64,
     folder: PathBuf,
     oom_events: Option<PathBuf>,
     exit: Option<ExitRecord>,
@@ -101,10 +101,9 @@ impl Container {
         let mut hooks = Hooks::new(id, setup, &folder, &plan.bounds)?;
         let log = LogFile::open(&setup.log_path)
             .map_err(|error| Refusal::create(format!("log file {}: {error}", setup.log_path.display())))?;
-        let io = |error: io::Error| Refusal::create(format!("creating a process: {error}"));
-        let (ends, sync, mut streams) = pipes(setup).map_err(|error| io(error.into()))?;
+        let (ends, sync, mut streams) = pipes(setup).map_err(Refusal::no_process)?;
         for end in &ends.stdio {
-            own(end, plan.bounds.uid_on_node()).map_err(|error| io(error.into()))?;
+            own(end, plan.bounds.uid_on_node()).map_err(Refusal::no_process)?;
         }
         let placement = Placement {
             cgroup2: setup.cgroup2.clone(),
@@ -118,7 +117,7 @@ impl Container {
             streams.console = console;
             (pid, pidfd, Some(Rc::new(task)))
         } else {
-            let (pid, pidfd) = clone(setup, &plan, &ends, &placement, pid_namespace).map_err(io)?;
+            let (pid, pidfd) = clone(setup, &plan, &ends, &placement, pid_namespace).map_err(Refusal::no_process)?;
             (pid, pidfd, None)
         };
         drop(ends);
@@ -159,23 +158,19 @@ impl Container {
 
     /// Begins to copy the output to these pipes; returns the writing end of the input, and whether it is a terminal.
     pub(crate) fn attach(&mut self, pipes: [Option<OwnedFd>; 2]) -> Result<(Option<OwnedFd>, bool), Refusal> {
-        let refused = |message: String| Refusal { failure: Failure::Refused, message };
-        if !self.runs() {
-            let message = format!("container {} has exited", self.id);
-            return Err(Refusal { failure: Failure::NotFound, message });
-        }
+        self.require_running()?;
         for (stream, pipe) in self.streams.iter_mut().zip(pipes) {
             let Some(pipe) = pipe else { continue };
             if stream.taps.len() == ATTACHED_MAX {
-                return Err(refused(format!("{ATTACHED_MAX} clients are attached already")));
+                return Err(Refusal::refused(format!("{ATTACHED_MAX} clients are attached already")));
             }
             // A stream that has ended says so at once, by the end of the pipe.
             if stream.pipe.is_some() {
-                stream.taps.push(Tap::new(pipe).map_err(|error| refused(error.to_string()))?);
+                stream.taps.push(Tap::new(pipe).map_err(|error| Refusal::refused(error.to_string()))?);
             }
         }
         let stdin = self.stdin.as_ref().map(OwnedFd::try_clone).transpose();
-        Ok((stdin.map_err(|error| refused(error.to_string()))?, self.terminal))
+        Ok((stdin.map_err(|error| Refusal::refused(error.to_string()))?, self.terminal))
     }
 
     /// The standard input ends. A terminal has no end but that of its process.
@@ -185,12 +180,16 @@ impl Container {
         }
     }
 
-    pub(crate) fn started_nanos(&self) -> i64 {
-        self.started_nanos
-    }
-
     pub(crate) fn runs(&self) -> bool {
         self.exit.is_none()
+    }
+
+    pub(crate) fn require_running(&self) -> Result<(), Refusal> {
+        if self.runs() { Ok(()) } else { Err(self.exited()) }
+    }
+
+    fn exited(&self) -> Refusal {
+        Refusal::not_found(format!("container {} has exited", self.id))
     }
 
     pub(crate) fn record(&self) -> ContainerRecord {
@@ -199,16 +198,13 @@ impl Container {
     }
 
     pub(crate) fn signal(&self, number: i32) -> Result<(), Refusal> {
-        let gone = || Refusal { failure: Failure::NotFound, message: format!("container {} has exited", self.id) };
-        if !self.runs() {
-            return Err(gone());
-        }
+        self.require_running()?;
         if let Some(task) = self.task.as_ref().filter(|task| task.is_in_gvisor()) {
             return task.kill(None, number);
         }
         sys::send_signal(self.pidfd.as_fd(), number).map_err(|error| match error {
-            rustix::io::Errno::SRCH => gone(),
-            error => Refusal { failure: Failure::Refused, message: format!("signal {number}: {error}") },
+            rustix::io::Errno::SRCH => self.exited(),
+            error => Refusal::refused(format!("signal {number}: {error}")),
         })
     }
 
@@ -437,10 +433,8 @@ fn words(fault: Fault, setup: &ContainerSetup) -> Refusal {
         Step::Privileges => create("limiting privileges".to_owned()),
         Step::User => create("changing the user".to_owned()),
         Step::Filter => create("installing the seccomp filter".to_owned()),
-        Step::WorkingDirectory => {
-            Refusal { failure: Failure::Run, message: format!("chdir to cwd ({:?}): {}", setup.cwd, text(error)) }
-        }
-        Step::Exec => Refusal { failure: Failure::Run, message: exec_words(&setup.args[0], error) },
+        Step::WorkingDirectory => Refusal::run(format!("chdir to cwd ({:?}): {}", setup.cwd, text(error))),
+        Step::Exec => Refusal::run(exec_words(&setup.args[0], error)),
     }
 }
 

@@ -17,6 +17,26 @@ impl Refusal {
         Self { failure: Failure::Create, message: message.into() }
     }
 
+    pub(crate) fn config(message: String) -> Self {
+        Self { failure: Failure::Config, message }
+    }
+
+    pub(crate) fn run(message: String) -> Self {
+        Self { failure: Failure::Run, message }
+    }
+
+    pub(crate) fn not_found(message: String) -> Self {
+        Self { failure: Failure::NotFound, message }
+    }
+
+    pub(crate) fn refused(message: String) -> Self {
+        Self { failure: Failure::Refused, message }
+    }
+
+    pub(crate) fn no_process(error: impl Into<std::io::Error>) -> Self {
+        Self::create(format!("creating a process: {}", error.into()))
+    }
+
     pub(crate) fn into_reply(self) -> Reply {
         Reply::Failed { failure: self.failure, message: self.message.chars().take(MESSAGE_MAX).collect() }
     }

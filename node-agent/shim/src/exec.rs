@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    io::{self, ErrorKind},
+    io::ErrorKind,
     os::fd::{AsFd, OwnedFd},
     rc::Rc,
 };
@@ -14,7 +14,7 @@ use crate::{
     init::{self, Fault, Join, Profile, Step},
     null,
     oci::{Process, Task},
-    protocol::{ExecSetup, Failure},
+    protocol::ExecSetup,
     sys::{self, Cloned},
     terminal,
     verify::Mismatch,
@@ -45,16 +45,15 @@ impl Exec {
             return Self::delegate(number, container, task, setup, &stdio);
         }
         let program = container.bounds.program(&setup.args, &setup.env)?;
-        let io = |error: io::Error| Refusal::create(format!("creating a process: {error}"));
         let uid = container.bounds.uid_on_node();
         match setup.terminal {
             true => rustix::fs::fchown(&stdio[0], Some(rustix::fs::Uid::from_raw(uid)), None),
             false => stdio.iter().try_for_each(|end| container::own(end, uid)),
         }
-        .map_err(|error| io(error.into()))?;
-        let (ends, sync) = container::sync_pipes(stdio, None).map_err(|error| io(error.into()))?;
-        let group = container.placement.open().map_err(|error| io(error.into()))?;
-        let profile = Profile::of(&container.bounds).map_err(|error| io(error.into()))?;
+        .map_err(Refusal::no_process)?;
+        let (ends, sync) = container::sync_pipes(stdio, None).map_err(Refusal::no_process)?;
+        let group = container.placement.open().map_err(Refusal::no_process)?;
+        let profile = Profile::of(&container.bounds).map_err(Refusal::no_process)?;
         let mut cloned = container::clone_inside(&container.pidfd, group.as_ref().map(AsFd::as_fd));
         // A cgroup that has enabled controllers for its children takes no process, as with Docker or systemd in a container.
         if cloned.as_ref().is_err_and(|error| error.kind() == ErrorKind::ResourceBusy)
@@ -62,7 +61,7 @@ impl Exec {
         {
             cloned = container::clone_inside(&container.pidfd, Some(nested.as_fd()));
         }
-        let Cloned::Parent { pid, pidfd } = cloned.map_err(io)? else {
+        let Cloned::Parent { pid, pidfd } = cloned.map_err(Refusal::no_process)? else {
             let (container, bounds) = (container.pidfd.as_fd(), &container.bounds);
             init::join(&Join { container, profile, bounds, program: &program, terminal: setup.terminal }, &ends)
         };
@@ -85,8 +84,7 @@ impl Exec {
         let failed = |error: rustix::io::Errno| Refusal::create(format!("connecting the standard streams: {error}"));
         stdio.iter().try_for_each(|end| container::own(end, container.bounds.uid_on_node())).map_err(failed)?;
         let started = task.exec(&setup.args, &container.bounds.env_with(&setup.env), setup.terminal, stdio);
-        let (Process { pid, pidfd, console }, inner) =
-            started.map_err(|message| Refusal { failure: Failure::Run, message })?;
+        let (Process { pid, pidfd, console }, inner) = started.map_err(Refusal::run)?;
         let terminal = console.as_ref().map(terminal::take).transpose().map_err(failed)?;
         Ok(Self { number, pid, pidfd, terminal, inner: inner.map(|pid| (Rc::clone(task), pid)) })
     }
@@ -96,7 +94,7 @@ impl Exec {
             return task.kill(Some(pid.as_str()), number);
         }
         sys::send_signal(self.pidfd.as_fd(), number)
-            .map_err(|error| Refusal { failure: Failure::NotFound, message: format!("signal {number}: {error}") })
+            .map_err(|error| Refusal::not_found(format!("signal {number}: {error}")))
     }
 }
 
@@ -112,7 +110,7 @@ fn nested_cgroup(container: &Container) -> Option<OwnedFd> {
 fn words(fault: Fault, setup: &ExecSetup) -> Refusal {
     let error = rustix::io::Errno::from_raw_os_error(fault.errno);
     match fault.step {
-        Step::Exec => Refusal { failure: Failure::Run, message: container::exec_words(&setup.args[0], error) },
+        Step::Exec => Refusal::run(container::exec_words(&setup.args[0], error)),
         Step::Verify => Refusal::create(Mismatch::words(fault.index)),
         step => Refusal::create(format!("joining the container: {step:?}: {}", container::text(error))),
     }

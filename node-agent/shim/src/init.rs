@@ -16,6 +16,7 @@ use rustix::{
 };
 
 use crate::{
+    overlay::CLONE,
     plan::{Bounds, Device, Filesystem, Plan, Program},
     root::{self, Links},
     sys, terminal, user_namespace,
@@ -247,7 +248,7 @@ fn enter(plan: &Plan, ends: &Ends) -> Result<Infallible, Fault> {
     let own = ends.console.as_ref().map(|console| terminal::open(console.as_fd(), uid, first_id));
     let own = own.transpose().map_err(at(Step::Terminal, 0))?;
     if let (Some(terminal), Some(file)) = (&own, console_file) {
-        let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_EMPTY_PATH;
+        let flags = CLONE | OpenTreeFlags::AT_EMPTY_PATH;
         let mount = rustix::mount::open_tree(terminal, c"", flags).map_err(at(Step::Terminal, 0))?;
         attach(mount.as_fd(), file.as_fd()).map_err(at(Step::Terminal, 0))?;
     }
@@ -357,8 +358,7 @@ fn make_filesystem(root: BorrowedFd<'_>, filesystem: &Filesystem, node_cgroups: 
     let target = filesystem.target.ensure(root, Links::Refuse)?;
     let is_v2 = || rustix::fs::stat(c"/sys/fs/cgroup/cgroup.controllers").is_ok();
     if node_cgroups && filesystem.kind.as_c_str() == c"cgroup2" && is_v2() {
-        let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
-        return attach(rustix::mount::open_tree(CWD, c"/sys/fs/cgroup", flags)?.as_fd(), target.as_fd());
+        return attach(rustix::mount::open_tree(CWD, c"/sys/fs/cgroup", CLONE)?.as_fd(), target.as_fd());
     }
     let context = rustix::mount::fsopen(&filesystem.kind, FsOpenFlags::FSOPEN_CLOEXEC)?;
     rustix::mount::fsconfig_set_string(&context, c"source", &filesystem.kind)?;
@@ -422,8 +422,7 @@ fn mask(root: BorrowedFd<'_>, path: &std::ffi::CStr) -> rustix::io::Result<()> {
         empty_directory()?
     } else {
         // The node's, before the pivot: an image's /dev/null may be anything.
-        let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
-        let null = rustix::mount::open_tree(CWD, c"/dev/null", flags)?;
+        let null = rustix::mount::open_tree(CWD, c"/dev/null", CLONE)?;
         if rustix::fs::fstat(&null)?.st_rdev != rustix::fs::makedev(1, 3) {
             return Err(Errno::NODEV);
         }
@@ -436,10 +435,7 @@ fn mask(root: BorrowedFd<'_>, path: &std::ffi::CStr) -> rustix::io::Result<()> {
 
 fn protect(root: BorrowedFd<'_>, path: &std::ffi::CStr) -> rustix::io::Result<()> {
     let Some(target) = existing(root, path)? else { return Ok(()) };
-    let flags = OpenTreeFlags::OPEN_TREE_CLONE
-        | OpenTreeFlags::OPEN_TREE_CLOEXEC
-        | OpenTreeFlags::AT_EMPTY_PATH
-        | OpenTreeFlags::AT_RECURSIVE;
+    let flags = CLONE | OpenTreeFlags::AT_EMPTY_PATH | OpenTreeFlags::AT_RECURSIVE;
     let copy = rustix::mount::open_tree(&target, c"", flags)?;
     sys::mount_setattr(copy.as_fd(), c"", sys::ATTR_READ_ONLY, 0, true)?;
     attach(copy.as_fd(), target.as_fd())

@@ -50,15 +50,6 @@ pub(crate) struct Stream {
     lines: Lines,
 }
 
-/// What became of a pipe.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Drained {
-    /// More may come.
-    Open,
-    /// Nothing can come.
-    Ended,
-}
-
 impl Stream {
     /// Without a pipe there is nothing to come.
     pub(crate) fn new(pipe: Option<OwnedFd>, name: &'static str, partial_last_line: bool) -> Self {
@@ -76,43 +67,33 @@ impl Stream {
         self.taps.retain_mut(|tap| tap.flush().is_ok() && !tap.has_left() && (tap.is_full() || !ended));
     }
 
-    fn share(&mut self, bytes: &[u8]) {
-        self.taps.retain_mut(|tap| tap.give(bytes).is_ok());
-    }
-
     /// Moves what is in the pipe, at most `buffer` once, to the log.
-    pub(crate) fn pump(&mut self, buffer: &mut [u8], entries: &mut Vec<u8>, log: &mut LogFile) -> Drained {
-        let Some(pipe) = &self.pipe else { return Drained::Ended };
+    pub(crate) fn pump(&mut self, buffer: &mut [u8], entries: &mut Vec<u8>, log: &mut LogFile) {
+        let Some(pipe) = &self.pipe else { return };
         match rustix::io::read(pipe, &mut *buffer) {
-            Ok(0) => {}
-            Ok(read) => {
-                entries.clear();
-                self.lines.take(&buffer[..read], &clock::now_text(), entries);
-                log.write(entries);
-                self.share(&buffer[..read]);
-                return Drained::Open;
-            }
-            Err(rustix::io::Errno::AGAIN | rustix::io::Errno::INTR) => return Drained::Open,
-            Err(_) => {}
+            Ok(read) if read > 0 => self.pass_on(&buffer[..read], entries, log),
+            Err(rustix::io::Errno::AGAIN | rustix::io::Errno::INTR) => {}
+            _ => self.finish(entries, log),
         }
-        self.finish(entries, log);
-        Drained::Ended
     }
 
     /// Reads until the pipe is empty, whoever may still hold its other end, and closes it.
     pub(crate) fn drain(&mut self, buffer: &mut [u8], entries: &mut Vec<u8>, log: &mut LogFile) {
         while let Some(pipe) = &self.pipe {
             match rustix::io::read(pipe, &mut *buffer) {
-                Ok(read) if read > 0 => {
-                    entries.clear();
-                    self.lines.take(&buffer[..read], &clock::now_text(), entries);
-                    log.write(entries);
-                    self.share(&buffer[..read]);
-                }
+                Ok(read) if read > 0 => self.pass_on(&buffer[..read], entries, log),
                 Err(rustix::io::Errno::INTR) => {}
                 _ => self.finish(entries, log),
             }
         }
+    }
+
+    /// Writes to the log and to the attached clients.
+    fn pass_on(&mut self, bytes: &[u8], entries: &mut Vec<u8>, log: &mut LogFile) {
+        entries.clear();
+        self.lines.take(bytes, &clock::now_text(), entries);
+        log.write(entries);
+        self.taps.retain_mut(|tap| tap.give(bytes).is_ok());
     }
 
     fn finish(&mut self, entries: &mut Vec<u8>, log: &mut LogFile) {

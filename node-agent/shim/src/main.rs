@@ -115,7 +115,7 @@ fn prepare() -> Result<Server, String> {
     let listener = listen(&setup.pod_dir)?;
     let fence = Fence::new(&setup);
     let runtime = setup.oci.as_ref().map(|oci| oci::Runtime::open(oci, &setup.pod_dir)).transpose()?.map(Rc::new);
-    Ok(Server::new(listener, child_signals, setup.pod_dir, Namespaces { users, pause, runtime }).with_fence(fence))
+    Ok(Server::new(listener, child_signals, setup.pod_dir, Namespaces { users, pause, runtime }, fence))
 }
 
 fn read_setup() -> Result<Setup, String> {

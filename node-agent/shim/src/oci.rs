@@ -31,7 +31,7 @@ use crate::{
     error::{Refusal, during},
     null, overlay,
     plan::Plan,
-    protocol::{ContainerSetup, Failure, GvisorSetup, OCI_PATH, OCI_TIMEOUT, OciSetup, PAUSE},
+    protocol::{ContainerSetup, GvisorSetup, OCI_PATH, OCI_TIMEOUT, OciSetup, PAUSE},
     sys,
 };
 
@@ -198,7 +198,7 @@ impl Runtime {
             Ok(process) => Ok((task, process)),
             Err(message) => {
                 task.delete();
-                Err(Refusal { failure: Failure::Run, message })
+                Err(Refusal::run(message))
             }
         }
     }
@@ -371,7 +371,7 @@ impl Task {
         kill.extend(inner.into_iter().flat_map(|pid| ["--pid", pid.trim()]));
         kill.extend([self.id.as_str(), signal.as_str()]);
         let sent = self.runtime.run(&self.bundle, &kill, &SpawnOptions::default());
-        sent.map_err(|message| Refusal { failure: Failure::NotFound, message })
+        sent.map_err(Refusal::not_found)
     }
 
     pub(crate) fn delete(&self) {

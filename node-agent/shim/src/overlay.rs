@@ -19,7 +19,8 @@ use crate::{error::Refusal, protocol::ContainerSetup, sys, user_namespace::UserN
 const VALUE_MAX: usize = 255;
 /// The longest option string that mount(2) takes on every architecture.
 const OPTIONS_MAX: usize = 4095;
-const CLONE: OpenTreeFlags = OpenTreeFlags::OPEN_TREE_CLONE.union(OpenTreeFlags::OPEN_TREE_CLOEXEC);
+/// Makes `open_tree` return a detached copy of a mount.
+pub(crate) const CLONE: OpenTreeFlags = OpenTreeFlags::OPEN_TREE_CLONE.union(OpenTreeFlags::OPEN_TREE_CLOEXEC);
 
 /// An error and what was being done.
 type Failed = (Errno, String);
@@ -37,7 +38,7 @@ pub(crate) fn mount(setup: &ContainerSetup, users: Option<&UserNamespace>) -> Re
     };
     match users {
         None => stack(),
-        Some(users) => in_scratch_namespace(|| {
+        Some(users) => in_mount_namespace(libc::MS_PRIVATE, || {
             setup.lower.iter().try_for_each(|layer| map_in_place(layer, users))?;
             stack()
         }),
@@ -54,10 +55,6 @@ fn map_in_place(layer: &Path, users: &UserNamespace) -> Result<(), Failed> {
         rustix::mount::move_mount(&copy, "", CWD, layer, flags)
     };
     map().map_err(during(format_args!("idmapped mount of {} (needs Linux 5.19)", layer.display())))
-}
-
-fn in_scratch_namespace(work: impl FnOnce() -> Result<OwnedFd, Failed>) -> Result<OwnedFd, Failed> {
-    in_mount_namespace(libc::MS_PRIVATE, work)
 }
 
 /// Runs `work` in a mount namespace that is dropped afterwards, with all that was attached in it.
@@ -100,7 +97,7 @@ fn by_numbers(setup: &ContainerSetup) -> Result<OwnedFd, Failed> {
         });
     }
     // Only mount(2) takes a longer list, and it needs a mount point.
-    in_scratch_namespace(|| {
+    in_mount_namespace(libc::MS_PRIVATE, || {
         with_numbers(setup, |[lower, upper, work]| {
             let options = CString::new(format!("lowerdir={lower},upperdir={upper},workdir={work}")).ok();
             let options = options.filter(|options| options.count_bytes() <= OPTIONS_MAX);

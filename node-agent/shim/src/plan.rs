@@ -21,7 +21,7 @@ use rustix::{
 use crate::{
     error::Refusal,
     overlay,
-    protocol::{BindSetup, ContainerSetup, Failure, FilesystemSetup},
+    protocol::{BindSetup, ContainerSetup, FilesystemSetup},
     root::{self, Links, Target},
     sys::{self, PointerList},
     user_namespace::{self, UserNamespace},
@@ -157,7 +157,7 @@ impl Plan {
         let identity = identity(setup, root.as_fd())?;
         if users.is_some() {
             let mut ids = [identity.uid, identity.gid].into_iter().chain(identity.groups.iter().copied());
-            ids.try_for_each(UserNamespace::check).map_err(|message| Refusal { failure: Failure::Config, message })?;
+            ids.try_for_each(UserNamespace::check).map_err(Refusal::config)?;
         }
         let env = environment(setup, &identity);
         let binds = setup.binds.iter().map(|setup| bind(setup, users.as_deref())).collect::<Result<Vec<_>, _>>()?;
@@ -208,10 +208,8 @@ fn unpack(packed: u64) -> libc::sock_filter {
 }
 
 fn c_string(bytes: &[u8]) -> Result<CString, Refusal> {
-    CString::new(bytes).map_err(|_| Refusal {
-        failure: Failure::Config,
-        message: format!("{:?} contains a zero byte", String::from_utf8_lossy(bytes)),
-    })
+    CString::new(bytes)
+        .map_err(|_| Refusal::config(format!("{:?} contains a zero byte", String::from_utf8_lossy(bytes))))
 }
 
 fn c_strings(strings: &[String]) -> Result<Vec<CString>, Refusal> {
@@ -228,7 +226,7 @@ fn exact_line(line: &str, binary_env: &BTreeMap<String, Vec<u8>>) -> Result<CStr
 }
 
 fn target(path: &Path, folder: bool) -> Result<Target, Refusal> {
-    Target::new(path, folder).map_err(|message| Refusal { failure: Failure::Config, message })
+    Target::new(path, folder).map_err(Refusal::config)
 }
 
 /// What `work` creates belongs to the container's root user and has the mode that it asks for, whatever the shim's umask.
@@ -255,7 +253,7 @@ fn settle(root: BorrowedFd<'_>, path: &Path, folder: bool) -> Result<(), Refusal
 fn identity(setup: &ContainerSetup, root: BorrowedFd<'_>) -> Result<Identity, Refusal> {
     let resolve =
         || users::resolve(&setup.user, &account_file(root, c"/etc/passwd")?, &account_file(root, c"/etc/group")?);
-    resolve().map_err(|message| Refusal { failure: Failure::Config, message })
+    resolve().map_err(Refusal::config)
 }
 
 /// The text of an image's account file, or nothing if it has none. The shim may open every device of the node, so the
@@ -292,7 +290,7 @@ fn environment(setup: &ContainerSetup, identity: &Identity) -> Vec<String> {
 
 fn candidates(args: &[String], env: &[String]) -> Result<Vec<CString>, Refusal> {
     let Some(program) = args.first().filter(|program| !program.is_empty()) else {
-        return Err(Refusal { failure: Failure::Config, message: "no command specified".to_owned() });
+        return Err(Refusal::config("no command specified".to_owned()));
     };
     if program.contains('/') || program.len() > FILE_NAME_MAX {
         return Ok(vec![c_string(program.as_bytes())?]);
@@ -332,7 +330,7 @@ fn bind(setup: &BindSetup, users: Option<&UserNamespace>) -> Result<Bind, Refusa
     let at = setup.target.display();
     let failed =
         |error: rustix::io::Errno| Refusal::create(format!("mounting {} at {at}: {error}", setup.source.display()));
-    let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_RECURSIVE;
+    let flags = overlay::CLONE | OpenTreeFlags::AT_RECURSIVE;
     let mount = rustix::mount::open_tree(CWD, setup.source.as_path(), flags).map_err(failed)?;
     let propagation = match (setup.from_host, setup.to_host) {
         (_, true) => libc::MS_SHARED,

@@ -24,12 +24,11 @@ use crate::{
     error::Refusal,
     exec::Exec,
     fence::Fence,
-    logs::Drained,
     oci::Runtime,
     pause::Pause,
     protocol::{
-        CONTAINERS, ContainerSetup, ExecSetup, FILES_MAX, Failure, PACKET_MAX, Reply, Request, SPEC_MAX, ToAgent,
-        ToShim, VERSION,
+        CONTAINERS, ContainerSetup, ExecSetup, FILES_MAX, PACKET_MAX, Reply, Request, SPEC_MAX, ToAgent, ToShim,
+        VERSION,
     },
     user_namespace::UserNamespace,
 };
@@ -94,27 +93,26 @@ enum Flow {
 }
 
 impl Server {
-    pub(crate) fn new(listener: OwnedFd, child_signals: OwnedFd, pod_dir: PathBuf, namespaces: Namespaces) -> Self {
-        let containers_dir = pod_dir.join(CONTAINERS);
-        let (clients, containers, execs, entries) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-        let (buffer, fence) = (vec![0; PACKET_MAX], Fence::default());
+    pub(crate) fn new(
+        listener: OwnedFd,
+        child_signals: OwnedFd,
+        pod_dir: PathBuf,
+        namespaces: Namespaces,
+        fence: Fence,
+    ) -> Self {
         Self {
             namespaces,
             fence,
             listener: Rc::new(listener),
             child_signals,
-            containers_dir,
-            clients,
-            containers,
-            execs,
-            buffer,
-            entries,
+            containers_dir: pod_dir.join(CONTAINERS),
+            clients: Vec::new(),
+            containers: Vec::new(),
+            execs: Vec::new(),
+            buffer: vec![0; PACKET_MAX],
+            entries: Vec::new(),
             terminating: false,
         }
-    }
-
-    pub(crate) fn with_fence(self, fence: Fence) -> Self {
-        Self { fence, ..self }
     }
 
     /// Serves until an agent asks for the end.
@@ -192,9 +190,7 @@ impl Server {
 
     fn pump(&mut self, container: usize, stream: usize) {
         let container = &mut self.containers[container];
-        let pumped =
-            container.streams[stream].pump(&mut self.buffer[..READ_SIZE], &mut self.entries, &mut container.log);
-        debug_assert!(pumped == Drained::Open || container.streams[stream].pipe.is_none());
+        container.streams[stream].pump(&mut self.buffer[..READ_SIZE], &mut self.entries, &mut container.log);
     }
 
     /// A shared PID namespace ends with its PID 1 and takes no process again: the shim ends too, and the agent makes a
@@ -266,7 +262,7 @@ impl Server {
         let answer = if (VERSION_MIN..=VERSION).contains(&message.version) {
             self.answer(message.request, files.into_iter(), &mut flow)
         } else {
-            Err(refused(format!("this shim speaks version {VERSION}, not {}", message.version)))
+            Err(Refusal::refused(format!("this shim speaks version {VERSION}, not {}", message.version)))
         };
         let failed = |refusal: Refusal| (refusal.into_reply(), None);
         let (reply, file) = answer.unwrap_or_else(failed);
@@ -283,7 +279,7 @@ impl Server {
             Request::Exec { id, number } => return self.exec(&id, number, files),
             Request::SignalExec { number, signal } => {
                 let found = self.execs.iter().find(|exec| exec.number == number);
-                let gone = || Refusal { failure: Failure::NotFound, message: format!("no process {number}") };
+                let gone = || Refusal::not_found(format!("no process {number}"));
                 found.ok_or_else(gone)?.signal(signal)?;
             }
             Request::Attach { id, stdout, stderr } => {
@@ -295,11 +291,11 @@ impl Server {
             Request::Signal { id, signal } => self.find(&id)?.signal(signal)?,
             Request::ReopenLog { id } => {
                 let log = &mut self.find(&id)?.log;
-                log.reopen().map_err(|error| refused(format!("reopening the log: {error}")))?;
+                log.reopen().map_err(|error| Refusal::refused(format!("reopening the log: {error}")))?;
             }
             Request::Forget { id } => {
                 if self.find(&id)?.runs() {
-                    return Err(refused(format!("container {id} is running")));
+                    return Err(Refusal::refused(format!("container {id} is running")));
                 }
                 self.find(&id)?.delete();
                 self.containers.retain(|container| container.id != id);
@@ -313,7 +309,7 @@ impl Server {
             }
             Request::Shutdown => {
                 if self.containers.iter().any(Container::runs) {
-                    return Err(refused("containers are running".to_owned()));
+                    return Err(Refusal::refused("containers are running".to_owned()));
                 }
                 self.fence.disarm().map_err(of_fence)?;
                 if let Some(runtime) = &self.namespaces.runtime {
@@ -328,18 +324,18 @@ impl Server {
 
     fn find(&mut self, id: &str) -> Result<&mut Container, Refusal> {
         let found = self.containers.iter_mut().find(|container| container.id == id);
-        found.ok_or_else(|| Refusal { failure: Failure::NotFound, message: format!("no container {id}") })
+        found.ok_or_else(|| Refusal::not_found(format!("no container {id}")))
     }
 
     fn start(&mut self, id: &str, file: Option<OwnedFd>) -> Result<Reply, Refusal> {
         if id.is_empty() || !id.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
-            return Err(refused(format!("{id:?} is not a container ID")));
+            return Err(Refusal::refused(format!("{id:?} is not a container ID")));
         }
         if self.find(id).is_ok() {
-            return Err(refused(format!("container {id} exists")));
+            return Err(Refusal::refused(format!("container {id} exists")));
         }
         if self.containers.len() == CONTAINERS_MAX {
-            return Err(refused(format!("the pod has {CONTAINERS_MAX} containers: remove exited ones")));
+            return Err(Refusal::refused(format!("the pod has {CONTAINERS_MAX} containers: remove exited ones")));
         }
         let setup: ContainerSetup = specification(file)?;
         let pid_namespace = match &setup.pid_namespace_of {
@@ -353,26 +349,26 @@ impl Server {
         let (folder, users) = (self.containers_dir.join(id), self.namespaces.users.clone());
         let container = Container::start(id, &setup, folder, pid_namespace, users, self.namespaces.runtime.as_ref())?;
         let user = container.bounds.identity.record();
-        let reply = Reply::Started { pid: container.pid, started_nanos: container.started_nanos(), user };
+        let reply = Reply::Started { pid: container.pid, started_nanos: container.started_nanos, user };
         self.containers.push(container);
         Ok(reply)
     }
 
     fn exec(&mut self, id: &str, number: u64, mut files: Files) -> Result<Answer, Refusal> {
         if self.execs.len() == EXECS_MAX {
-            return Err(refused(format!("{EXECS_MAX} exec processes are already running in the pod's containers")));
+            return Err(Refusal::refused(format!(
+                "{EXECS_MAX} exec processes are already running in the pod's containers"
+            )));
         }
         if self.execs.iter().any(|exec| exec.number == number) {
-            return Err(refused(format!("process {number} exists")));
+            return Err(Refusal::refused(format!("process {number} exists")));
         }
         let setup: ExecSetup = specification(files.next())?;
         let (Some(stdin), Some(stdout), Some(stderr)) = (files.next(), files.next(), files.next()) else {
-            return Err(refused("no standard streams attached".to_owned()));
+            return Err(Refusal::refused("no standard streams attached".to_owned()));
         };
         let container = self.find(id)?;
-        if !container.runs() {
-            return Err(Refusal { failure: Failure::NotFound, message: format!("container {id} has exited") });
-        }
+        container.require_running()?;
         let mut exec = Exec::start(number, container, &setup, [stdin, stdout, stderr])?;
         let reply = Reply::Started { pid: exec.pid, started_nanos: clock::now_nanos(), user: None };
         let terminal = exec.terminal.take();
@@ -383,8 +379,8 @@ impl Server {
 
 /// Reads the attached specification of what is to be started.
 fn specification<T: serde::de::DeserializeOwned>(file: Option<OwnedFd>) -> Result<T, Refusal> {
-    let file = file.ok_or_else(|| refused("no specification attached".to_owned()))?;
-    let failed = |error: &dyn std::fmt::Display| refused(format!("reading the specification: {error}"));
+    let file = file.ok_or_else(|| Refusal::refused("no specification attached".to_owned()))?;
+    let failed = |error: &dyn std::fmt::Display| Refusal::refused(format!("reading the specification: {error}"));
     let mut text = Vec::new();
     let limit = u64::try_from(SPEC_MAX).unwrap_or(u64::MAX);
     File::from(file).take(limit).read_to_end(&mut text).map_err(|error| failed(&error))?;
@@ -392,11 +388,7 @@ fn specification<T: serde::de::DeserializeOwned>(file: Option<OwnedFd>) -> Resul
 }
 
 fn of_fence(error: std::io::Error) -> Refusal {
-    refused(format!("fence: {error}"))
-}
-
-fn refused(message: String) -> Refusal {
-    Refusal { failure: Failure::Refused, message }
+    Refusal::refused(format!("fence: {error}"))
 }
 
 fn send(client: &OwnedFd, message: &ToAgent, file: Option<&OwnedFd>) -> Result<(), Errno> {
@@ -446,7 +438,7 @@ mod tests {
         for ready in [&connecting, &child, &agent] {
             rustix::net::send(ready, b"x", SendFlags::empty()).unwrap();
         }
-        let mut server = Server::new(listener, signals, "/nowhere".into(), Namespaces::default());
+        let mut server = Server::new(listener, signals, "/nowhere".into(), Namespaces::default(), Fence::default());
         server.clients = vec![old, new];
         drop(gone);
         let order = [Source::Client(1), Source::Client(0), Source::Children, Source::Listener];

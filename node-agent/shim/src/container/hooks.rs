@@ -135,22 +135,21 @@ impl Hooks {
 
     /// Returns when the hook's program is executed.
     fn spawn(&self, hook: &HookSetup, scene: Scene<'_>, stdio: [OwnedFd; 3]) -> Result<(u32, OwnedFd), Refusal> {
-        let io = |error: io::Error| Refusal::create(format!("creating a process: {error}"));
         let program = Program::at(&hook.path, &hook.args, &hook.env)?;
-        let (ends, held) = sync_pipes(stdio, None).map_err(|error| io(error.into()))?;
+        let (ends, held) = sync_pipes(stdio, None).map_err(Refusal::no_process)?;
         let with_shim = Placement { cgroup2: None, cgroup_procs: Vec::new(), oom_score_adj: Some(0) };
-        let group = |process: &Process<'_>| process.placement.open().map_err(|error| io(error.into()));
+        let group = |process: &Process<'_>| process.placement.open().map_err(Refusal::no_process);
         let (cloned, placement, profile) = match scene {
             Scene::Node => (sys::clone3(0, None), &with_shim, None),
             Scene::Beside(process) => {
                 (clone_beside(process.pidfd, 0, group(process)?.as_ref().map(AsFd::as_fd)), process.placement, None)
             }
             Scene::Inside(process) => {
-                let profile = Profile::of(process.bounds).map_err(|error| io(error.into()))?;
+                let profile = Profile::of(process.bounds).map_err(Refusal::no_process)?;
                 (clone_inside(process.pidfd, group(process)?.as_ref().map(AsFd::as_fd)), process.placement, profile)
             }
         };
-        let Cloned::Parent { pid, pidfd } = cloned.map_err(io)? else {
+        let Cloned::Parent { pid, pidfd } = cloned.map_err(Refusal::no_process)? else {
             match scene {
                 Scene::Node => init::hook(Place::Node(&self.node), &program, &ends),
                 Scene::Beside(process) => init::hook(Place::Container(process.pidfd.as_fd()), &program, &ends),
