@@ -30,10 +30,14 @@ use self::attempt::Attempt;
 use self::repository::ResticContext;
 pub(super) use self::shared::engines;
 use super::plugins::local::pool::{Pool, Volume};
+use super::plugins::program::Program;
 use super::plugins::unmet;
 use super::{VolumeError, VolumeManager};
 use crate::base::config::Config;
 use crate::pod::table::PodTable;
+
+const CP: Program = Program { name: "cp", package: "coreutils" };
+const SHELL: Program = Program { name: "sh", package: "dash" };
 
 /// What tasks use of this node.
 pub(super) struct Node {

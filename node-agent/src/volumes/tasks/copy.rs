@@ -16,8 +16,8 @@ use linux::{disk_usage, mount_point};
 use node_agent_runtime::runtime::ContainerState;
 
 use self::reflink::Reflink;
-use super::Work;
 use super::pause::Pause;
+use super::{CP, Work};
 use crate::volumes::VolumeError;
 use crate::volumes::manager::Held;
 use crate::volumes::plugins::local::image::{create_file, extents};
@@ -27,7 +27,6 @@ use crate::volumes::plugins::loop_device::LoopDevice;
 use crate::volumes::plugins::program::Program;
 use crate::volumes::plugins::unmet;
 
-const CP: Program = Program { name: "cp", package: "coreutils" };
 const FSTRIM: Program = Program { name: "fstrim", package: "util-linux" };
 const COPY_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// Between two of these, a copy checks whether it may go on.

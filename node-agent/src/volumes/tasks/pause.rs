@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 
 use kontiki_api::reason::PAUSE_EXCEEDED;
 
+use super::SHELL;
 use crate::volumes::VolumeError;
 use crate::volumes::plugins::program::Program;
 use crate::volumes::plugins::unmet;
 
-const SHELL: Program = Program { name: "sh", package: "dash" };
 const FSFREEZE: Program = Program { name: "fsfreeze", package: "util-linux" };
 const POLL: Duration = Duration::from_millis(1);
 /// It lasts for a tick of the kernel's clock at least, so that no write after it gets the timestamp of one before it.

@@ -10,17 +10,15 @@ use kontiki_api::node_storage::{Outcome, RestoreTask};
 use kontiki_api::snapshot::Snapshot;
 use linux::files::remove_all;
 
-use super::Work;
 use super::repository::{self, DATA, Fault, Parts, Restic};
 use super::target::Target;
+use super::{CP, Work};
 use crate::volumes::VolumeError;
 use crate::volumes::plugins::local::pool::Volume;
-use crate::volumes::plugins::program::Program;
 use crate::volumes::plugins::unmet;
 
 /// The extension of the directory in the pool that holds a restore's [`Parts`]. It stays as long as the task does.
 pub(super) const PARTS: &str = "parts";
-const CP: Program = Program { name: "cp", package: "coreutils" };
 
 struct Restore<'a> {
     work: &'a Work,

@@ -13,14 +13,13 @@ use kontiki_api::node_storage::{Outcome, SecretReference, SharedDirectory};
 use kontiki_api::shared_storage::{Engine, GLUSTER_SERVER};
 use linux::mount_point;
 
-use super::Work;
+use super::{SHELL, Work};
 use crate::base::config::Config;
 use crate::volumes::VolumeError;
 use crate::volumes::plugins::network_mount::{Source, client_of};
 use crate::volumes::plugins::program::Program;
 use crate::volumes::plugins::unmet;
 
-const SHELL: Program = Program { name: "sh", package: "dash" };
 const GLUSTER: Program = Program { name: "gluster", package: "glusterfs-server" };
 const GLUSTERD: Program = Program { name: "glusterd", package: "glusterfs-server" };
 const BRIEF: Duration = Duration::from_secs(60);

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use kontiki_api::local_storage::{Form, image_size};
 use linux::mount_point;
 
+use super::repository::DATA;
 use super::{Work, copy};
 use crate::volumes::VolumeError;
 use crate::volumes::plugins::local::ext4;
@@ -14,8 +15,6 @@ use crate::volumes::plugins::local::pool::Volume;
 use crate::volumes::plugins::loop_device::LoopDevice;
 use crate::volumes::plugins::unmet;
 
-/// The one entry of a backup.
-pub(super) const DATA: &str = "data";
 const IMAGE: &str = "image";
 
 /// All of it is in the work directory, and goes with that.

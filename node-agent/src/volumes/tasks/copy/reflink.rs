@@ -13,10 +13,9 @@ use super::merge;
 use crate::volumes::VolumeError;
 use crate::volumes::plugins::local::image::{Image, create_file};
 use crate::volumes::plugins::local::pool::Volume;
-use crate::volumes::plugins::program::Program;
 use crate::volumes::plugins::unmet;
+use crate::volumes::tasks::SHELL;
 
-const SHELL: Program = Program { name: "sh", package: "dash" };
 /// With less free space, the shell acts. It is more than a disk writes between two looks.
 const FLOOR_MAX: u64 = 256 << 20;
 /// A wrapper borrows this much, and again whenever half of it is used.
