@@ -3,6 +3,7 @@
 //! The documents are generated once per [`Catalog`]. The aggregated form has an ETag. The plain form is never protobuf,
 //! since clients accept JSON as a fallback.
 
+mod aggregated;
 pub(crate) mod catalog;
 pub(crate) mod custom_resources;
 mod listing;
@@ -14,7 +15,7 @@ pub(crate) mod version;
 
 use std::{collections::BTreeMap, net::SocketAddr};
 
-use api::kind::{Kind, Scope};
+use api::kind::Kind;
 use apimachinery::{
     collect::CollectMap as _,
     view::{Unstructured, View as _, meta::v1::APIResource},
@@ -129,15 +130,15 @@ impl Documents {
                 plain.insert(format!("/apis/{group}"), value);
             }
             for (version, origin) in versions {
-                let list = match origin {
-                    Origin::Catalog => resource_list(group, version, &catalog.in_version(group, version)),
-                    Origin::ResourceMetrics => resource_metrics::resource_list(version),
+                let resources: Vec<Value> = match origin {
+                    Origin::Catalog => catalog.in_version(group, version).into_iter().flat_map(entries).collect(),
+                    Origin::ResourceMetrics => resource_metrics::entries(),
                     Origin::Remote(_) => {
                         proxied.push(version_path(group, version));
                         continue;
                     }
                 };
-                plain.insert(version_path(group, version), list);
+                plain.insert(version_path(group, version), resource_list(group, version, &resources));
             }
         }
         plain.insert("/apis".to_owned(), json!({ "kind": "APIGroupList", "apiVersion": "v1", "groups": groups }));
@@ -214,39 +215,47 @@ fn group_value(group: &str, versions: &[(&str, Origin<'_>)]) -> Value {
     json!({ "name": group, "preferredVersion": versions.first(), "versions": versions })
 }
 
-fn resource_list(group: &str, version: &str, kinds: &[&Kind]) -> Value {
-    let mut resources: Vec<Value> = Vec::new();
-    for kind in kinds {
-        let mut resource = json!({
-            "name": kind.plural,
-            "singularName": kind.singular,
-            "namespaced": kind.is_namespaced(),
-            "kind": kind.kind,
-            "verbs": kind.verbs,
-        });
-        add_names(&mut resource, kind);
-        if kind.stored {
-            let hash = storage_version_hash(kind.stored_as.unwrap_or(kind));
-            APIResource::edit(&mut resource).storage_version_hash().set(hash);
-        }
-        resources.push(resource);
-        for subresource in kind.subresources {
-            let mut value = json!({
-                "name": format!("{}/{}", kind.plural, subresource.name),
-                "singularName": "",
-                "namespaced": kind.is_namespaced(),
-                "kind": subresource.kind,
-                "verbs": subresource.verbs,
-            });
-            if !subresource.version.is_empty() {
-                APIResource::edit(&mut value).version().set(subresource.version);
-                if !subresource.group.is_empty() {
-                    APIResource::edit(&mut value).group().set(subresource.group);
-                }
-            }
-            resources.push(value);
-        }
+/// The entries of a kind and its subresources in an APIResourceList.
+fn entries(kind: &Kind) -> Vec<Value> {
+    let mut resource = json!({
+        "name": kind.plural,
+        "singularName": kind.singular,
+        "namespaced": kind.is_namespaced(),
+        "kind": kind.kind,
+        "verbs": kind.verbs,
+    });
+    let mut editor = APIResource::edit(&mut resource);
+    if !kind.short_names.is_empty() {
+        editor.short_names().set_json(kind.short_names);
     }
+    if !kind.categories.is_empty() {
+        editor.categories().set_json(kind.categories);
+    }
+    if kind.stored {
+        editor.storage_version_hash().set(storage_version_hash(kind.stored_as.unwrap_or(kind)));
+    }
+
+    let mut resources = vec![resource];
+    for subresource in kind.subresources {
+        let mut value = json!({
+            "name": format!("{}/{}", kind.plural, subresource.name),
+            "singularName": "",
+            "namespaced": kind.is_namespaced(),
+            "kind": subresource.kind,
+            "verbs": subresource.verbs,
+        });
+        if !subresource.version.is_empty() {
+            APIResource::edit(&mut value).version().set(subresource.version);
+            if !subresource.group.is_empty() {
+                APIResource::edit(&mut value).group().set(subresource.group);
+            }
+        }
+        resources.push(value);
+    }
+    resources
+}
+
+fn resource_list(group: &str, version: &str, resources: &[Value]) -> Value {
     let mut list =
         json!({ "kind": "APIResourceList", "groupVersion": group_version(group, version), "resources": resources });
     if !group.is_empty() {
@@ -261,16 +270,6 @@ fn storage_version_hash(stored: &Kind) -> String {
     BASE64_STANDARD.encode(&digest[..8])
 }
 
-fn add_names(resource: &mut Value, kind: &Kind) {
-    let mut resource = APIResource::edit(resource);
-    if !kind.short_names.is_empty() {
-        resource.short_names().set_json(kind.short_names);
-    }
-    if !kind.categories.is_empty() {
-        resource.categories().set_json(kind.categories);
-    }
-}
-
 fn aggregate(catalog: &Catalog, path: &str, api_version: &str) -> Value {
     let groups = listing::groups(catalog).into_iter().filter(|(group, _)| group.is_empty() == (path == "/api"));
     let items: Vec<Value> = groups
@@ -282,11 +281,7 @@ fn aggregate(catalog: &Catalog, path: &str, api_version: &str) -> Value {
             };
             let versions: Vec<Value> = versions
                 .into_iter()
-                .map(|(version, origin)| match origin {
-                    Origin::Catalog => aggregate_version(group, version, &catalog.in_version(group, version)),
-                    Origin::ResourceMetrics => resource_metrics::aggregated(version),
-                    Origin::Remote(remote) => remote.aggregated(),
-                })
+                .map(|(version, origin)| aggregated::version(catalog, group, version, origin))
                 .collect();
             json!({ "metadata": metadata, "versions": versions })
         })
@@ -297,41 +292,6 @@ fn aggregate(catalog: &Catalog, path: &str, api_version: &str) -> Value {
         "metadata": {},
         "items": items,
     })
-}
-
-fn aggregate_version(group: &str, version: &str, kinds: &[&Kind]) -> Value {
-    let resource = |kind: &&Kind| {
-        let scope = if kind.scope == Scope::Namespaced { "Namespaced" } else { "Cluster" };
-        let mut value = json!({
-            "resource": kind.plural,
-            "responseKind": { "group": group, "version": version, "kind": kind.kind },
-            "scope": scope,
-            "singularResource": kind.singular,
-            "verbs": kind.verbs,
-        });
-        add_names(&mut value, kind);
-        let subresources: Vec<Value> = kind
-            .subresources
-            .iter()
-            .map(|subresource| {
-                let (group, version) = match subresource.version {
-                    "" => (group, version),
-                    version => (subresource.group, version),
-                };
-                json!({
-                    "subresource": subresource.name,
-                    "responseKind": { "group": group, "version": version, "kind": subresource.kind },
-                    "verbs": subresource.verbs,
-                })
-            })
-            .collect();
-        if !subresources.is_empty() {
-            value["subresources"] = subresources.into();
-        }
-        value
-    };
-    let resources: Vec<Value> = kinds.iter().map(resource).collect();
-    json!({ "version": version, "resources": resources, "freshness": "Current" })
 }
 
 #[cfg(test)]
@@ -396,7 +356,8 @@ mod tests {
 
     #[test]
     fn resources_are_listed_with_their_subresources() {
-        let list = resource_list("apps", "v1", api::kind::in_version("apps", "v1"));
+        let resources = Vec::from_iter(api::kind::in_version("apps", "v1").iter().copied().flat_map(entries));
+        let list = resource_list("apps", "v1", &resources);
         let names: Vec<&str> =
             list["resources"].as_array().unwrap().iter().map(|resource| resource["name"].as_str().unwrap()).collect();
         assert_eq!(

@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::sources;
 
 /// Lower this when you remove such a line.
-const UNTYPED_LINES: usize = 137;
+const UNTYPED_LINES: usize = 136;
 
 fn is_checked(name: &Path) -> bool {
     let name = name.with_extension("");
