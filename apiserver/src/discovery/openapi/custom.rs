@@ -56,18 +56,14 @@ fn list(kind: &Kind, dialect: Dialect) -> Value {
         "type": "object",
         "required": ["items"],
         "properties": {
-            "apiVersion": { "type": "string", "description": of_pod("apiVersion") },
+            "apiVersion": type_field("apiVersion"),
             "items": {
                 "type": "array",
-                "description": format!("The objects of the kind {}.", kind.kind),
+                "description": list_field("items", kind.kind),
                 "items": dialect.reference(&name(kind)),
             },
-            "kind": { "type": "string", "description": of_pod("kind") },
-            "metadata": described(
-                dialect.reference(LIST_META),
-                "The list's resource version, and the continue token if it is incomplete.".into(),
-                dialect,
-            ),
+            "kind": type_field("kind"),
+            "metadata": described(dialect.reference(LIST_META), list_field("metadata", kind.kind), dialect),
         },
         "x-kubernetes-group-version-kind": kinds(kind, &list_kind),
     })
@@ -77,11 +73,27 @@ fn kinds(kind: &Kind, name: &str) -> Value {
     json!([{ "group": kind.group, "kind": name, "version": kind.version }])
 }
 
-/// A reference stands alone in version 3.
-fn described(reference: Value, description: Value, dialect: Dialect) -> Value {
-    let mut schema = if dialect == Dialect::V3 { json!({ "allOf": [reference] }) } else { reference };
+/// Adds a description to a schema.
+pub(super) fn described(mut schema: Value, description: Value, dialect: Dialect) -> Value {
+    // A reference stands alone in version 3.
+    if dialect == Dialect::V3 && JSONSchemaProps::of(&schema).ref_().is_some() {
+        schema = json!({ "allOf": [schema] });
+    }
     JSONSchemaProps::edit(&mut schema).description().set_json(description);
     schema
+}
+
+/// The schema of `apiVersion` or `kind`.
+pub(super) fn type_field(field: &str) -> Value {
+    json!({ "type": "string", "description": of_pod(field) })
+}
+
+/// The description of a list's `items` or `metadata`.
+pub(super) fn list_field(field: &str, kind: &str) -> Value {
+    match field {
+        "items" => format!("The objects of the kind {kind}.").into(),
+        _ => "The list's resource version, and the continue token if it is incomplete.".into(),
+    }
 }
 
 fn of_pod(field: &str) -> Value {
@@ -96,8 +108,8 @@ fn preserves_unknown(schema: &Value) -> bool {
 fn add_object_fields(schema: &mut Value, dialect: Dialect) {
     let Some(fields) = schema.as_object_mut() else { return };
     let properties = fields.entry("properties").or_insert_with(|| Map::new().into());
-    properties["apiVersion"] = json!({ "type": "string", "description": of_pod("apiVersion") });
-    properties["kind"] = json!({ "type": "string", "description": of_pod("kind") });
+    properties["apiVersion"] = type_field("apiVersion");
+    properties["kind"] = type_field("kind");
     properties["metadata"] = described(dialect.reference(OBJECT_META), of_pod("metadata"), dialect);
 }
 

@@ -1,6 +1,6 @@
 //! OpenAPI definitions of built-in types, from the schema tables.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::kind::Kind;
@@ -18,14 +18,7 @@ use super::{Dialect, KindsOfShapes, custom};
 #[derive(Default)]
 pub(super) struct Used {
     types: BTreeMap<String, Type>,
-    leaves: BTreeMap<&'static str, Leaf>,
-}
-
-/// A value that is no struct but has a definition of its own.
-#[derive(Clone, Copy)]
-struct Leaf {
-    v2: fn() -> Value,
-    v3: fn() -> Value,
+    leaves: BTreeSet<&'static str>,
 }
 
 const META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1";
@@ -45,18 +38,18 @@ fn string(format: &str) -> Value {
     if format.is_empty() { json!({ "type": "string" }) } else { json!({ "type": "string", "format": format }) }
 }
 
-fn leaf(name: &'static str) -> Leaf {
-    let same = |schema: fn() -> Value| Leaf { v2: schema, v3: schema };
-    match name {
-        TIME | MICRO_TIME => same(|| string("date-time")),
-        DURATION => same(|| string("")),
-        JSON => same(|| json!({})),
-        QUANTITY => Leaf { v2: || string(""), v3: || json!({ "oneOf": [{ "type": "string" }, { "type": "number" }] }) },
-        INT_OR_STRING => Leaf {
-            v2: || string("int-or-string"),
-            v3: || json!({ "oneOf": [{ "type": "integer" }, { "type": "string" }], "format": "int-or-string" }),
-        },
-        _ => same(|| json!({ "type": "object" })),
+/// The schema of a value that is no struct but has a definition of its own.
+fn leaf(name: &str, dialect: Dialect) -> Value {
+    match (name, dialect) {
+        (TIME | MICRO_TIME, _) => string("date-time"),
+        (DURATION, _) | (QUANTITY, Dialect::V2) => string(""),
+        (QUANTITY, Dialect::V3) => json!({ "oneOf": [{ "type": "string" }, { "type": "number" }] }),
+        (INT_OR_STRING, Dialect::V2) => string("int-or-string"),
+        (INT_OR_STRING, Dialect::V3) => {
+            json!({ "oneOf": [{ "type": "integer" }, { "type": "string" }], "format": "int-or-string" })
+        }
+        (JSON, _) => json!({}),
+        _ => json!({ "type": "object" }),
     }
 }
 
@@ -91,7 +84,8 @@ impl Used {
 
     /// Refers to the body of a patch, which has no shape.
     pub(super) fn patch(&mut self, dialect: Dialect) -> Value {
-        self.leaf(PATCH, dialect)
+        self.leaves.insert(PATCH);
+        dialect.reference(PATCH)
     }
 
     fn add(&mut self, name: String, ty: Type) {
@@ -108,17 +102,8 @@ impl Used {
             // What else may stand there is told in words alone, as upstream does.
             FieldKind::OrBool(_) | FieldKind::OrList(_) | FieldKind::Open(_) => {}
             FieldKind::List(inner) | FieldKind::Map(inner) => self.add_below(owner, inner),
-            kind => {
-                if let Some(name) = leaf_name(owner, kind) {
-                    self.leaves.insert(name, leaf(name));
-                }
-            }
+            kind => self.leaves.extend(leaf_name(owner, kind)),
         }
-    }
-
-    fn leaf(&mut self, name: &'static str, dialect: Dialect) -> Value {
-        self.leaves.insert(name, leaf(name));
-        dialect.reference(name)
     }
 }
 
@@ -138,8 +123,8 @@ fn leaf_name(owner: Type, kind: &FieldKind) -> Option<&'static str> {
 
 /// The definitions of the built-in types that were referred to, with their names.
 pub(super) fn all(used: Used, kinds: Arc<KindsOfShapes>, dialect: Dialect) -> impl Iterator<Item = (String, Value)> {
-    let leaves = used.leaves.into_iter().map(move |(name, leaf)| {
-        let mut schema = if dialect == Dialect::V2 { (leaf.v2)() } else { (leaf.v3)() };
+    let leaves = used.leaves.into_iter().map(move |name| {
+        let mut schema = leaf(name, dialect);
         if let Some(text) = Description::of(name).and_then(|description| description.text()) {
             JSONSchemaProps::edit(&mut schema).description().set_json(text.clone());
         }
@@ -175,12 +160,12 @@ fn definition(name: &str, ty: Type, kinds: &KindsOfShapes, dialect: Dialect) -> 
     let mut properties = Map::new();
     if ty.object {
         for field in ["apiVersion", "kind"] {
-            properties.insert(field.to_owned(), json!({ "type": "string", "description": envelope(field) }));
+            properties.insert(field.to_owned(), custom::type_field(field));
         }
     }
     for field in ty.fields {
         let text = description.as_ref().and_then(|description| description.field(field.name));
-        let text = text.cloned().or_else(|| list_of.map(|kind| list_field(field.name, kind)));
+        let text = text.cloned().or_else(|| list_of.map(|kind| custom::list_field(field.name, kind)));
         properties.insert(field.name.to_owned(), property(ty, field, text, dialect));
     }
     if !properties.is_empty() {
@@ -195,19 +180,6 @@ fn definition(name: &str, ty: Type, kinds: &KindsOfShapes, dialect: Dialect) -> 
     schema
 }
 
-fn envelope(field: &str) -> &'static Value {
-    static NONE: Value = Value::Null;
-    let pod = Description::of("io.k8s.api.core.v1.Pod");
-    pod.and_then(|pod| pod.field(field)).unwrap_or(&NONE)
-}
-
-fn list_field(field: &str, kind: &str) -> Value {
-    match field {
-        "items" => format!("The objects of the kind {kind}.").into(),
-        _ => "The list's resource version, and the continue token if it is incomplete.".into(),
-    }
-}
-
 fn property(owner: Type, field: &FieldDef, description: Option<Value>, dialect: Dialect) -> Value {
     let mut schema = shape(owner, &field.kind, dialect);
     if !field.values.is_empty() {
@@ -218,11 +190,7 @@ fn property(owner: Type, field: &FieldDef, description: Option<Value>, dialect: 
         }
     }
     if let Some(text) = description {
-        // A reference stands alone in version 3.
-        if dialect == Dialect::V3 && JSONSchemaProps::of(&schema).ref_().is_some() {
-            schema = json!({ "allOf": [schema] });
-        }
-        JSONSchemaProps::edit(&mut schema).description().set_json(text);
+        schema = custom::described(schema, text, dialect);
     }
     if !field.default.is_empty()
         && let Ok(default) = serde_json::from_str::<Value>(field.default)
