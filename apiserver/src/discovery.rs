@@ -20,8 +20,7 @@ use apimachinery::{
     collect::CollectMap as _,
     view::{Unstructured, View as _, meta::v1::APIResource},
 };
-use axum::body::Body;
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -30,7 +29,8 @@ use sha2::{Digest, Sha256, Sha512};
 
 use crate::discovery::catalog::Catalog;
 use crate::discovery::listing::Origin;
-use crate::request::info::RequestInfo;
+use crate::request::{info::RequestInfo, negotiation::header_lines};
+use crate::response::headers::with_type;
 
 /// Versions of the aggregated form; kubectl up to 1.29 asks for the second.
 const AGGREGATED_VERSIONS: [(&str, &str); 2] = [
@@ -85,13 +85,9 @@ impl Document {
     pub(crate) fn answer(&self, content_type: &'static str, headers: &HeaderMap) -> Response {
         let known = headers.get_all(header::IF_NONE_MATCH).iter().any(|given| given == self.tag);
         let mut response = if known {
-            let mut response = Response::new(Body::empty());
-            *response.status_mut() = StatusCode::NOT_MODIFIED;
-            response
+            StatusCode::NOT_MODIFIED.into_response()
         } else {
-            let mut response = Response::new(Body::from(self.body.clone()));
-            response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
-            response
+            with_type(StatusCode::OK, content_type, self.body.clone())
         };
         response.headers_mut().insert(header::ETAG, self.tag.clone());
         response.headers_mut().insert(header::VARY, HeaderValue::from_static("Accept"));
@@ -192,7 +188,7 @@ pub(crate) fn path(
 
 /// What the client accepts, in its own order, without spaces and weights.
 fn accepted(headers: &HeaderMap) -> impl Iterator<Item = String> {
-    let values = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    let values = header_lines(headers, header::ACCEPT);
     let types = values.flat_map(|value| value.split(','));
     types.map(|given| {
         let parts = given.split(';').map(str::trim).filter(|part| !part.starts_with("q="));

@@ -7,15 +7,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::body::Body;
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use jiff::SignedDuration;
 use serde_json::{Value, json};
 
 use crate::discovery::catalog::Catalog;
 use crate::discovery::{Document, listing, version_path};
-use crate::request::info::RequestInfo;
+use crate::request::{info::RequestInfo, negotiation::header_lines};
 
 mod custom;
 mod definitions;
@@ -130,8 +129,7 @@ pub(crate) fn path(catalog: &Catalog, info: &RequestInfo, headers: &HeaderMap) -
 
 fn v2(catalog: &Catalog, headers: &HeaderMap) -> Response {
     let generate = |format| Generated::new(v2_source(catalog, format), KEPT_MAX);
-    let accepts = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
-    if accepts.into_iter().any(|value| value.contains(V2_PROTOBUF_ACCEPTED)) {
+    if header_lines(headers, header::ACCEPT).any(|value| value.contains(V2_PROTOBUF_ACCEPTED)) {
         catalog.v2_protobuf.get_or_init(|| generate(Format::V2Protobuf)).answer(V2_PROTOBUF, headers)
     } else {
         catalog.v2_json.get_or_init(|| generate(Format::V2Json)).answer("application/json", headers)
@@ -151,8 +149,7 @@ fn v3(path: &str, document: &Generated, given: Option<&str>, headers: &HeaderMap
             response
         }
         Some(_) => {
-            let mut response = Response::new(Body::empty());
-            *response.status_mut() = StatusCode::MOVED_PERMANENTLY;
+            let mut response = StatusCode::MOVED_PERMANENTLY.into_response();
             set(&mut response, header::LOCATION, &format!("/openapi/v3/{path}?hash={hash}"));
             response
         }

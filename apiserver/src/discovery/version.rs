@@ -1,11 +1,11 @@
 //! `/version`: the Kubernetes API version, with Kontiki's version after the plus sign.
 
-use axum::body::Body;
 use axum::response::Response;
-use http::{HeaderValue, header};
+use http::StatusCode;
 use serde_json::json;
 
 use crate::request::info::RequestInfo;
+use crate::response::headers::with_type;
 
 /// The minor version of Kubernetes whose API is served.
 const MINOR: &str = "37";
@@ -31,7 +31,5 @@ pub(crate) fn path(info: &RequestInfo) -> Option<Response> {
         "compiler": "rustc",
         "platform": format!("linux/{}", if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" }),
     });
-    let mut response = Response::new(Body::from(format!("{body:#}")));
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    Some(response)
+    Some(with_type(StatusCode::OK, "application/json", format!("{body:#}")))
 }

@@ -16,6 +16,7 @@ use crate::{
     registry::memory::report::MemoryReport,
     request::info::RequestInfo,
     request::withdrawal::{impairment, reason},
+    response::headers::with_type,
     server::Server,
     server::metrics,
 };
@@ -144,17 +145,13 @@ impl Server {
 }
 
 fn plain(code: StatusCode, text: impl Into<Body>) -> Response {
-    let mut response = Response::new(text.into());
-    *response.status_mut() = code;
-    let headers = response.headers_mut();
-    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
-    headers.insert("x-content-type-options", HeaderValue::from_static("nosniff"));
+    let mut response = with_type(code, "text/plain; charset=utf-8", text);
+    response.headers_mut().insert("x-content-type-options", HeaderValue::from_static("nosniff"));
     response
 }
 
 fn json(kind: &'static str, value: &serde_json::Value) -> Response {
-    let mut response = Response::new(Body::from(value.to_string()));
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
+    let mut response = with_type(StatusCode::OK, kind, value.to_string());
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("public, max-age=3600"));
     response
 }

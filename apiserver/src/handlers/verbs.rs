@@ -8,7 +8,7 @@ use axum::{
     body::Body,
     response::{IntoResponse, Response},
 };
-use http::{HeaderValue, Method, StatusCode, header};
+use http::{Method, StatusCode};
 
 use crate::{
     access::authorization::{authorized::Authorized, node::view},
@@ -20,6 +20,7 @@ use crate::{
         body::{self, Expected},
         options::{FieldValidation, WriteOptions},
     },
+    response::headers::with_type,
     rest::{context::RequestContext, heartbeat},
     server::Server,
 };
@@ -89,19 +90,12 @@ pub(crate) fn path(server: &Arc<Server>, request: &Authorized) -> Response {
         .or_else(|| version::path(info))
         .or_else(|| discovery::path(&catalog, server.config.advertised(), info, request.headers()))
         .or_else(|| openapi::path(&catalog, info, request.headers()));
-    match answer {
-        Some(answer) => answer,
-        None => page_not_found(),
-    }
+    answer.unwrap_or_else(page_not_found)
 }
 
 /// What a path gets that nobody serves.
 pub(crate) fn page_not_found() -> Response {
-    let mut response = Response::new(Body::from("404 page not found\n"));
-    *response.status_mut() = StatusCode::NOT_FOUND;
-    let text = HeaderValue::from_static("text/plain; charset=utf-8");
-    response.headers_mut().insert(header::CONTENT_TYPE, text);
-    response
+    with_type(StatusCode::NOT_FOUND, "text/plain; charset=utf-8", "404 page not found\n")
 }
 
 /// Reads and decodes a body of the resource's own kind, and passes on what was tolerated.

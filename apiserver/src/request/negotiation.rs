@@ -178,8 +178,12 @@ fn wants_pretty(headers: &HeaderMap, query: &Query) -> bool {
 
 /// A header's text; several lines of the same header count as one list.
 fn header_text(headers: &HeaderMap, name: header::HeaderName) -> String {
-    let lines: Vec<&str> = headers.get_all(name).iter().filter_map(|value| value.to_str().ok()).collect();
-    lines.join(",")
+    Vec::from_iter(header_lines(headers, name)).join(",")
+}
+
+/// The lines of a header that are text.
+pub(crate) fn header_lines(headers: &HeaderMap, name: header::HeaderName) -> impl Iterator<Item = &str> {
+    headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok())
 }
 
 #[cfg(test)]

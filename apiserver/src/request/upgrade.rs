@@ -2,9 +2,11 @@
 
 use http::{HeaderMap, header};
 
+use super::negotiation::header_lines;
+
 /// Whether the client asks for another protocol on its connection.
 pub(crate) fn is_upgrade(headers: &HeaderMap) -> bool {
-    let lines = headers.get_all(header::CONNECTION).iter().filter_map(|value| value.to_str().ok());
+    let lines = header_lines(headers, header::CONNECTION);
     let mut words = lines.flat_map(|line| line.split(',')).map(str::trim);
     headers.contains_key(header::UPGRADE) && words.any(|word| word.eq_ignore_ascii_case("upgrade"))
 }
@@ -17,6 +19,6 @@ pub(crate) fn is_websocket(headers: &HeaderMap) -> bool {
 
 /// The protocols that the client offers, the one it likes best first.
 pub(crate) fn protocols(headers: &HeaderMap) -> impl Iterator<Item = &str> {
-    let lines = headers.get_all(header::SEC_WEBSOCKET_PROTOCOL).iter().filter_map(|line| line.to_str().ok());
+    let lines = header_lines(headers, header::SEC_WEBSOCKET_PROTOCOL);
     lines.flat_map(|line| line.split(',')).map(str::trim).filter(|name| !name.is_empty())
 }

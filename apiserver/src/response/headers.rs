@@ -18,12 +18,16 @@ const AUDIT_ID: usize = 64;
 /// Whole bodies beyond this size are compressed if the client likes.
 const LARGE: usize = 128 * 1024;
 
-/// A body with its media type.
+/// A body in a negotiated encoding.
 pub(crate) fn respond(code: StatusCode, encoding: Encoding, body: Body) -> Response {
-    let mut response = Response::new(body);
+    with_type(code, encoding.media.content_type(), body)
+}
+
+/// A body with its media type.
+pub(crate) fn with_type(code: StatusCode, content_type: &'static str, body: impl Into<Body>) -> Response {
+    let mut response = Response::new(body.into());
     *response.status_mut() = code;
-    let content_type = HeaderValue::from_static(encoding.media.content_type());
-    response.headers_mut().insert(header::CONTENT_TYPE, content_type);
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
 }
 
@@ -83,7 +87,7 @@ pub(crate) fn whole(code: StatusCode, encoding: Encoding, body: Vec<u8>, request
         return respond(code, encoding, body.into());
     }
     let size = body.len();
-    sized(compressed(crate::response::headers::respond(code, encoding, encode::gzip(std::iter::once(body)))), size)
+    sized(compressed(respond(code, encoding, encode::gzip(std::iter::once(body)))), size)
 }
 
 /// Tells flow control the size of a body that is made while it is sent.

@@ -21,6 +21,7 @@ use crate::{
     error::{Error, Result},
     handlers::websocket::{self, Kind},
     request::upgrade,
+    response::headers::with_type,
     rest::context::RequestContext,
 };
 
@@ -90,7 +91,7 @@ async fn refusal(answer: http::Response<Incoming>) -> Error {
 fn respond(context: &RequestContext, log: Body) -> Result<Response> {
     let headers = context.headers();
     if !upgrade::is_websocket(headers) {
-        return Ok(plain(log));
+        return Ok(with_type(StatusCode::OK, "text/plain", log));
     }
     let protocol = upgrade::protocols(headers).find_map(|name| [BINARY, BASE64].into_iter().find(|own| *own == name));
     if protocol.is_none() && upgrade::protocols(headers).next().is_some() {
@@ -107,10 +108,4 @@ fn respond(context: &RequestContext, log: Body) -> Result<Response> {
         response.headers_mut().insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(protocol));
     }
     Ok(response)
-}
-
-fn plain(body: Body) -> Response {
-    let mut response = Response::new(body);
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain"));
-    response
 }

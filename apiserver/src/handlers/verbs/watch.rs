@@ -7,7 +7,7 @@ use apimachinery::env::InjectedBug;
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
-use http::{HeaderValue, StatusCode, header};
+use http::StatusCode;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
@@ -26,7 +26,7 @@ use crate::{
         options::ListOptions,
         upgrade,
     },
-    response::encode::Show,
+    response::{encode::Show, headers::with_type},
     rest::{context::RequestContext, heartbeat::Watched},
     server::Server,
     server::metrics::Open,
@@ -143,11 +143,7 @@ fn answer(context: &RequestContext, pieces: impl Stream<Item = Bytes> + Send + '
             pieces.flat_map(move |piece| stream::iter(frame::apart(piece, media))),
         );
     }
-    let mut response = Response::new(Body::from_stream(pieces.map(Ok::<Bytes, std::io::Error>)));
-    *response.status_mut() = StatusCode::OK;
-    let content_type = HeaderValue::from_static(media.stream_type());
-    response.headers_mut().insert(header::CONTENT_TYPE, content_type);
-    Ok(response)
+    Ok(with_type(StatusCode::OK, media.stream_type(), Body::from_stream(pieces.map(Ok::<Bytes, std::io::Error>))))
 }
 
 enum Stage {

@@ -1,8 +1,10 @@
 //! Encodes metrics as OpenMetrics if the client accepts it, and otherwise in the Prometheus text format.
 
-use axum::{body::Body, response::Response};
-use http::{HeaderMap, HeaderValue, header};
+use axum::response::Response;
+use http::{HeaderMap, StatusCode, header};
 use prometheus_client::registry::Registry;
+
+use crate::{request::negotiation::header_lines, response::headers::with_type};
 
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -13,12 +15,9 @@ pub(crate) fn answer(registry: &Registry, headers: &HeaderMap) -> Response {
     if prometheus_client::encoding::text::encode(&mut text, registry).is_err() {
         text.clear();
     }
-    let accepts = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
-    let open = accepts.into_iter().any(|accept| accept.contains("application/openmetrics-text"));
+    let open = header_lines(headers, header::ACCEPT).any(|accept| accept.contains("application/openmetrics-text"));
     let (body, kind) = if open { (text, OPEN_METRICS) } else { (prometheus(&text), PROMETHEUS) };
-    let mut response = Response::new(Body::from(body));
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
-    response
+    with_type(StatusCode::OK, kind, body)
 }
 
 /// The older form knows neither units nor an end, and calls a counter what its samples are called.
