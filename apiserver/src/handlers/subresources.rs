@@ -1,12 +1,13 @@
 //! Subresources.
 
 use api::{kind::Subresource, status::Status};
+use apimachinery::Object;
 use axum::{body::Body, response::Response};
 
 use crate::{
     error::Result,
-    handlers::verbs::{patch, update},
-    request::body::Expected,
+    handlers::verbs::{self, patch, update},
+    request::{body::Expected, options::FieldValidation},
     rest::context::RequestContext,
 };
 
@@ -41,6 +42,15 @@ pub(crate) async fn serve(context: &RequestContext, subresource: &'static Subres
         },
         _ => Err(Status::method_not_allowed().into()),
     }
+}
+
+/// Reads the body that is posted to a subresource, in the subresource's version or in `older`, unless that is empty.
+async fn posted(context: &RequestContext, body: Body, older: &str) -> Result<Object> {
+    let subresource = context.subresource.ok_or_else(Status::no_such_resource)?;
+    let expected = Expected { older, ..expected(subresource)? };
+    let mut object = verbs::decode_as(context, body, &expected, FieldValidation::Ignore).await?;
+    verbs::check_namespace(context, &mut object)?;
+    Ok(object)
 }
 
 /// What the body of a subresource with a kind of its own must be.

@@ -12,12 +12,11 @@ use apimachinery::{
 use axum::{body::Body, response::Response};
 use jiff::Timestamp;
 
-use super::expected;
+use super::posted;
 use crate::{
     admission::pod_topology_labels,
     error::{Result, status_response},
-    handlers::verbs,
-    request::options::{FieldValidation, WriteOptions, parse_revision},
+    request::options::{WriteOptions, parse_revision},
     rest::{
         admit,
         context::{Live, RequestContext},
@@ -27,9 +26,7 @@ use crate::{
 
 pub(super) async fn create(context: &RequestContext, body: Body) -> Result<Response> {
     let options = WriteOptions::parse(context.query(), "CreateOptions")?;
-    let Some(subresource) = context.subresource else { return Err(Status::no_such_resource().into()) };
-    let mut binding = verbs::decode_as(context, body, &expected(subresource)?, FieldValidation::Ignore).await?;
-    verbs::check_namespace(context, &mut binding)?;
+    let mut binding = posted(context, body, "").await?;
     let node = Binding::of(&binding).target().name().to_owned();
     pod_topology_labels::copy(&context.server.storage, &node, &mut binding);
     admit::create(context, &mut binding).await?;

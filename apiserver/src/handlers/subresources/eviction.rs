@@ -12,15 +12,12 @@ use apimachinery::{
 use axum::{body::Body, response::Response};
 use jiff::Timestamp;
 
-use super::expected;
+use super::posted;
 use crate::{
     admission::{self, Operation},
     error::{Result, status_response},
-    handlers::verbs::{self, delete},
-    request::{
-        body::Expected,
-        options::{DeleteOptions, FieldValidation, WriteOptions},
-    },
+    handlers::verbs::delete,
+    request::options::{DeleteOptions, WriteOptions},
     rest::{admit, context::RequestContext},
 };
 
@@ -28,11 +25,8 @@ mod budget;
 
 pub(super) async fn create(context: &RequestContext, body: Body) -> Result<Response> {
     let write = WriteOptions::parse(context.query(), "CreateOptions")?;
-    let Some(subresource) = context.subresource else { return Err(Status::no_such_resource().into()) };
-    // kubectl up to 1.21 drains nodes with it.
-    let expected = Expected { older: "v1beta1", ..expected(subresource)? };
-    let mut eviction = verbs::decode_as(context, body, &expected, FieldValidation::Ignore).await?;
-    verbs::check_namespace(context, &mut eviction)?;
+    // kubectl up to 1.21 drains nodes with v1beta1.
+    let mut eviction = posted(context, body, "v1beta1").await?;
     admit::create(context, &mut eviction).await?;
     if eviction.name() != context.name() {
         return Err(Status::bad_request("name in URL does not match name in Eviction object").into());

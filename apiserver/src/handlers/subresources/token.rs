@@ -1,6 +1,6 @@
 //! `token`: issues a service account token (TokenRequest), optionally bound to an object.
 
-use api::status::Status;
+use api::status::{Grouped, Status};
 use apimachinery::{
     Object,
     stored::Part,
@@ -15,17 +15,13 @@ use axum::{body::Body, response::Response};
 use http::StatusCode;
 use jiff::{SignedDuration, Timestamp};
 
-use super::expected;
+use super::posted;
 use crate::{
     access::authentication::service_account::{Claims, Private, Reference},
     admission::{Operation, node_restriction::credentials, service_account::TOKEN_SECONDS},
     error::Result,
-    handlers::verbs,
     registry::random,
-    request::{
-        options::{FieldValidation, WriteOptions},
-        user::SERVICE_ACCOUNT_PREFIX,
-    },
+    request::{options::WriteOptions, user::SERVICE_ACCOUNT_PREFIX},
     response::{encode, headers::respond},
     rest::{admit, context::RequestContext},
 };
@@ -37,9 +33,7 @@ const EXTENDED: i64 = 365 * 24 * 3600;
 
 pub(super) async fn create(context: &RequestContext, body: Body) -> Result<Response> {
     let options = WriteOptions::parse(context.query(), "CreateOptions")?;
-    let Some(subresource) = context.subresource else { return Err(Status::no_such_resource().into()) };
-    let mut request = verbs::decode_as(context, body, &expected(subresource)?, FieldValidation::Ignore).await?;
-    verbs::check_namespace(context, &mut request)?;
+    let mut request = posted(context, body, "").await?;
     admit::create(context, &mut request).await?;
     check_own("name", request.name(), context.name())?;
     check_own("namespace", request.namespace(), context.namespace())?;
@@ -90,22 +84,14 @@ pub(super) async fn create(context: &RequestContext, body: Body) -> Result<Respo
 }
 
 fn check(request: &Object, seconds: i64) -> Result<()> {
+    let why = match seconds {
+        ..SHORTEST => "may not specify a duration less than 10 minutes",
+        SHORTEST..=LONGEST => return Ok(()),
+        _ => "may not specify a duration larger than 2^32 seconds",
+    };
     let mut errors = Errors::default();
-    let path = Path::SPEC;
-    if seconds < SHORTEST {
-        errors.invalid(&path.field("expirationSeconds"), seconds, "may not specify a duration less than 10 minutes");
-    } else if seconds > LONGEST {
-        errors.invalid(
-            &path.field("expirationSeconds"),
-            seconds,
-            "may not specify a duration larger than 2^32 seconds",
-        );
-    }
-    if errors.is_empty() {
-        return Ok(());
-    }
-    let kind = api::status::Grouped::new("authentication.k8s.io", "TokenRequest");
-    Err(Status::invalid(kind, request.name(), &errors).into())
+    errors.invalid(&Path::SPEC.field("expirationSeconds"), seconds, why);
+    Err(Status::invalid(kind(), request.name(), &errors).into())
 }
 
 /// What the body says of the account must be what the URL says.
@@ -116,8 +102,7 @@ fn check_own(field: &str, given: &str, own: &str) -> Result<()> {
     let mut errors = Errors::default();
     let detail = format!("must match the service account {field} if specified");
     errors.invalid(&Path::METADATA.field(field), given, detail);
-    let kind = api::status::Grouped::new("authentication.k8s.io", "TokenRequest");
-    Err(Status::invalid(kind, own, &errors).into())
+    Err(Status::invalid(kind(), own, &errors).into())
 }
 
 /// A request that names a UID is not meant for a later account of the same name.
@@ -129,8 +114,11 @@ fn check_uid(request: &Object, account: &Object) -> Result<()> {
     }
 
     let why = format!("the UID in the token request ({given}) does not match the UID of the service account ({own})");
-    let kind = api::status::Grouped::new("authentication.k8s.io", "TokenRequest");
-    Err(Status::conflict(kind, account.name(), &why).into())
+    Err(Status::conflict(kind(), account.name(), &why).into())
+}
+
+fn kind() -> Grouped<'static> {
+    Grouped::new("authentication.k8s.io", "TokenRequest")
 }
 
 type Bound = (Option<Reference>, Option<Reference>, Option<Reference>);
@@ -159,7 +147,7 @@ async fn bound(context: &RequestContext, target: BoundObjectReference<'_>, accou
         object = read();
     }
     let Some(object) = object else {
-        return Err(Status::not_found(api::status::Grouped::new("", plural), name).into());
+        return Err(Status::not_found(Grouped::new("", plural), name).into());
     };
     let uid = object.header().uid.to_string();
     let asked = target.uid();
@@ -167,7 +155,7 @@ async fn bound(context: &RequestContext, target: BoundObjectReference<'_>, accou
         let why = format!(
             "the UID in the bound object reference ({asked}) does not match the UID in record. The object might have been deleted and then recreated"
         );
-        return Err(Status::conflict(api::status::Grouped::new("", kind), name, &why).into());
+        return Err(Status::conflict(Grouped::new("", kind), name, &why).into());
     }
     let reference = Reference { name: name.to_owned(), uid };
     match kind {
