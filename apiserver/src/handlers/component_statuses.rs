@@ -44,7 +44,7 @@ pub(crate) async fn list(context: &RequestContext) -> Result<Response> {
     let selection = Selection::parse(&context.resource, &options)?;
     let (revision, mut objects) = all(context)?;
     objects.retain(|object| selection.matches(object));
-    let page = Page { about: About { revision, next: String::new(), remaining: None }, objects };
+    let page = Page { about: About::last(revision), objects };
     let (body, _) = encode::list(&context.resource, page, context.encoding, show, false).await?;
     Ok(respond(StatusCode::OK, context.encoding, body))
 }

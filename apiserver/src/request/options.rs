@@ -161,33 +161,31 @@ impl ListOptions {
     }
 
     fn check(&self, watch: bool) -> Result<()> {
-        let mut errors = Errors::default();
-        let forbidden = |errors: &mut Errors, field: &str, why: &str| {
-            errors.forbidden(&Path::Root.field(field), why);
-        };
         let matched = self.version_match != VersionMatch::Unset;
-        if watch && self.send_initial_events.is_some() {
-            if self.version_match != VersionMatch::NotOlderThan {
-                let why = "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan";
-                forbidden(&mut errors, "resourceVersionMatch", why);
+        let mut field = "resourceVersionMatch";
+        let why = if watch && self.send_initial_events.is_some() {
+            if self.version_match == VersionMatch::NotOlderThan {
+                return Ok(());
             }
+            "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan"
         } else if watch && matched {
-            forbidden(&mut errors, "resourceVersionMatch", {
-                "resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided"
-            });
+            "resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided"
         } else if self.send_initial_events.is_some() {
-            forbidden(&mut errors, "sendInitialEvents", "sendInitialEvents is forbidden for list");
+            field = "sendInitialEvents";
+            "sendInitialEvents is forbidden for list"
         } else if (matched || watch && matches!(&*self.resource_version, "" | "0")) && !self.continue_token.is_empty() {
             // A watch that begins with what there is has a match that need not be said.
-            let why = "resourceVersionMatch is forbidden when continue is provided";
-            forbidden(&mut errors, "resourceVersionMatch", why);
+            "resourceVersionMatch is forbidden when continue is provided"
         } else if matched && self.resource_version.is_empty() {
-            let why = "resourceVersionMatch is forbidden unless resourceVersion is provided";
-            forbidden(&mut errors, "resourceVersionMatch", why);
+            "resourceVersionMatch is forbidden unless resourceVersion is provided"
         } else if self.version_match == VersionMatch::Exact && self.resource_version == "0" {
-            let why = "resourceVersionMatch \"exact\" is forbidden for resourceVersion \"0\"";
-            forbidden(&mut errors, "resourceVersionMatch", why);
-        }
+            "resourceVersionMatch \"exact\" is forbidden for resourceVersion \"0\""
+        } else {
+            return Ok(());
+        };
+
+        let mut errors = Errors::default();
+        errors.forbidden(&Path::Root.field(field), why);
         check("ListOptions", &errors)
     }
 }

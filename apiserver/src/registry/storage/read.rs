@@ -115,6 +115,19 @@ pub(crate) struct About {
     pub remaining: Option<usize>,
 }
 
+impl About {
+    /// Describes a part that no other follows.
+    pub(crate) fn last(revision: i64) -> Self {
+        Self { revision, next: String::new(), remaining: None }
+    }
+
+    /// Lets the next part begin after this row.
+    fn continue_after(&mut self, prefix: &str, row: &KeyValue) {
+        let start = format!("{}\0", relative(prefix, row));
+        self.next = ContinueToken { revision: Some(self.revision), start }.encode();
+    }
+}
+
 /// A part of a collection.
 pub(crate) struct Page {
     /// What is to be said of it.
@@ -210,10 +223,9 @@ impl Storage {
         let limit = if options.limit == 0 { usize::MAX } else { options.limit };
         let page = view.prefix(prefix.as_bytes(), start.as_bytes(), limit, revision);
         let page = page.map_err(|error| expired(error.into(), options))?;
-        let mut about = About { revision, next: String::new(), remaining: None };
+        let mut about = About::last(revision);
         if let (Some(last), true) = (page.kvs.last(), page.remaining > 0) {
-            let start = format!("{}\0", relative(&prefix, last));
-            about.next = ContinueToken { revision: Some(revision), start }.encode();
+            about.continue_after(&prefix, last);
             about.remaining = Some(page.remaining);
         }
         Ok(Rows { about, rows: page.kvs })
@@ -229,21 +241,11 @@ impl Storage {
     async fn begin(&self, options: &ListOptions, prefix: &str) -> Result<(View, i64, String)> {
         let asked = options.revision()?;
         if options.continue_token.is_empty() {
-            self.first_page(asked, options).await
-        } else {
-            self.next_page(asked, options, prefix).await
+            let view = self.view_at_least(asked).await?;
+            let revision = options.exact_revision()?.unwrap_or_else(|| view.revision());
+            return Ok((view, revision, String::new()));
         }
-    }
 
-    /// The same of a list that begins.
-    async fn first_page(&self, asked: Option<i64>, options: &ListOptions) -> Result<(View, i64, String)> {
-        let view = self.view_at_least(asked).await?;
-        let revision = options.exact_revision()?.unwrap_or_else(|| view.revision());
-        Ok((view, revision, String::new()))
-    }
-
-    /// The same of a list that goes on.
-    async fn next_page(&self, asked: Option<i64>, options: &ListOptions, prefix: &str) -> Result<(View, i64, String)> {
         let token = ContinueToken::decode(&options.continue_token)
             .map_err(|error| Status::bad_request(format!("invalid continue token: {error}")))?;
         if asked.is_some_and(|revision| revision > 0) {
@@ -270,7 +272,7 @@ impl Storage {
         let row = view.get_at(key.as_bytes(), revision)?;
         let object = row.map(|row| self.decode(resource, &row)).transpose()?;
         let objects = object.filter(|object| selection.matches(object)).into_iter().collect();
-        Ok(Page { about: About { revision, next: String::new(), remaining: None }, objects })
+        Ok(Page { about: About::last(revision), objects })
     }
 }
 
@@ -285,8 +287,7 @@ struct Listing<'a> {
 
 impl Listing<'_> {
     fn page_of(&self, view: &View, revision: i64, start: &str, keys: &BTreeSet<Bytes>) -> Result<Page> {
-        let about = About { revision, next: String::new(), remaining: None };
-        let mut page = Page { about, objects: Vec::new() };
+        let mut page = Page { about: About::last(revision), objects: Vec::new() };
         for key in keys.range(Bytes::copy_from_slice(start.as_bytes())..) {
             let Some(row) = view.get_at(key, revision)? else { continue };
             let object = self.storage.decode(self.resource, &row)?;
@@ -294,8 +295,7 @@ impl Listing<'_> {
                 page.objects.push(object);
             }
             if self.limit > 0 && page.objects.len() == self.limit && keys.last() != Some(key) {
-                let start = format!("{}\0", relative(self.prefix, &row));
-                page.about.next = ContinueToken { revision: Some(revision), start }.encode();
+                page.about.continue_after(self.prefix, &row);
                 break;
             }
         }
@@ -303,8 +303,7 @@ impl Listing<'_> {
     }
 
     fn page(&self, view: &View, revision: i64, mut start: String) -> Result<Page> {
-        let about = About { revision, next: String::new(), remaining: None };
-        let mut page = Page { about, objects: Vec::new() };
+        let mut page = Page { about: About::last(revision), objects: Vec::new() };
         loop {
             let wanted = match self.limit {
                 0 => usize::MAX,
@@ -321,8 +320,7 @@ impl Listing<'_> {
                 }
                 let more = at + 1 < last || rows.remaining > 0;
                 if self.limit > 0 && page.objects.len() == self.limit && more {
-                    let start = format!("{}\0", relative(self.prefix, row));
-                    page.about.next = ContinueToken { revision: Some(revision), start }.encode();
+                    page.about.continue_after(self.prefix, row);
                     page.about.remaining = self.selection.is_everything().then_some(rows.remaining);
                     return Ok(page);
                 }
