@@ -42,8 +42,8 @@ impl std::fmt::Debug for RuntimeConfig {
 impl RuntimeConfig {
     /// Reads switches such as `api/beta=true`, `storage.k8s.io/v1beta1=true`, `batch/v1/cronjobs=false` or `v1`.
     pub fn parse<T: AsRef<str>>(switches: impl IntoIterator<Item = T>) -> Result<Self, BadSwitch> {
-        let mut switches =
-            switches.into_iter().map(|text| Switch::parse(text.as_ref())).collect::<Result<Vec<_>, _>>()?;
+        let texts = Vec::from_iter(switches);
+        let mut switches = texts.iter().map(|text| Switch::parse(text.as_ref())).collect::<Result<Vec<_>, _>>()?;
         // What says more comes later, and the later one counts.
         switches.sort_by_key(|switch| switch.of.rank());
         let is_served = |kind: &Kind| {
@@ -60,16 +60,16 @@ impl RuntimeConfig {
 }
 
 /// What a switch is for.
-enum Subject {
+enum Subject<'a> {
     All,
     Ga,
     Beta,
     Alpha,
-    Version(String, String),
-    Resource(String, String, String),
+    Version(&'a str, &'a str),
+    Resource(&'a str, &'a str, &'a str),
 }
 
-impl Subject {
+impl Subject<'_> {
     /// How much it says.
     fn rank(&self) -> u8 {
         match self {
@@ -82,50 +82,47 @@ impl Subject {
 
     fn holds(&self, kind: &Kind) -> bool {
         let (alpha, beta) = (kind.version.contains("alpha"), kind.version.contains("beta"));
-        match self {
+        match *self {
             Self::All => true,
             Self::Ga => !alpha && !beta,
             Self::Beta => beta,
             Self::Alpha => alpha,
-            Self::Version(group, version) => (kind.group, kind.version) == (group.as_str(), version.as_str()),
+            Self::Version(group, version) => (kind.group, kind.version) == (group, version),
             Self::Resource(group, version, resource) => {
-                (kind.group, kind.version, kind.plural) == (group.as_str(), version.as_str(), resource.as_str())
+                (kind.group, kind.version, kind.plural) == (group, version, resource)
             }
         }
     }
 }
 
-struct Switch {
-    of: Subject,
+struct Switch<'a> {
+    of: Subject<'a>,
     on: bool,
 }
 
-impl Switch {
-    fn parse(text: &str) -> Result<Self, BadSwitch> {
+impl<'a> Switch<'a> {
+    fn parse(text: &'a str) -> Result<Self, BadSwitch> {
         let (key, value) = text.trim().split_once('=').unwrap_or((text.trim(), ""));
         let on = match value {
             "" | "true" => true,
             "false" => false,
             other => return Err(BadSwitch::Value(key.to_owned(), other.to_owned())),
         };
-        let core = || (String::new(), "v1".to_owned());
         let parts: Vec<&str> = key.split('/').collect();
-        let of = match parts.as_slice() {
+        let of = match parts[..] {
             ["api", "all"] => Subject::All,
             ["api", "ga"] => Subject::Ga,
             ["api", "beta"] => Subject::Beta,
             ["api", "alpha"] => Subject::Alpha,
-            ["v1"] | ["api", "legacy" | "v1"] => Subject::Version(core().0, core().1),
-            ["v1", resource] => Subject::Resource(core().0, core().1, (*resource).to_owned()),
-            [group, version] => Subject::Version((*group).to_owned(), (*version).to_owned()),
-            [group, version, resource] => {
-                Subject::Resource((*group).to_owned(), (*version).to_owned(), (*resource).to_owned())
-            }
+            ["v1"] | ["api", "legacy" | "v1"] => Subject::Version("", "v1"),
+            ["v1", resource] => Subject::Resource("", "v1", resource),
+            [group, version] => Subject::Version(group, version),
+            [group, version, resource] => Subject::Resource(group, version, resource),
             _ => return Err(BadSwitch::Unknown(key.to_owned(), versions())),
         };
         // There is no alpha now, and to switch none of them on is no mistake.
         if matches!(of, Subject::Version(..) | Subject::Resource(..)) && !KINDS.iter().any(|kind| of.holds(kind)) {
-            let there_are = match &of {
+            let there_are = match of {
                 Subject::Resource(group, version, _) => resources(group, version),
                 _ => versions(),
             };

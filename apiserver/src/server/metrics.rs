@@ -75,36 +75,12 @@ struct Finished {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Sort {
-    request_kind: &'static str,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Stored {
     resource: String,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Check {
-    name: &'static str,
-    r#type: &'static str,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Build {
-    git_version: String,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct ApiService {
-    name: String,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Outage {
-    name: String,
-    reason: &'static str,
-}
+/// Gauges that are set in one place, which names their `N` labels.
+type Gauges<const N: usize> = Family<[(&'static str, String); N], Gauge>;
 
 /// The server's counters.
 #[derive(Clone)]
@@ -113,13 +89,12 @@ pub(crate) struct Metrics {
     durations: Series<Timed, Histogram>,
     terminations: Series<Finished, Counter>,
     long_running: Series<Target, Gauge>,
-    in_flight: Family<Sort, Gauge>,
+    in_flight: Gauges<1>,
     objects: Series<Stored, Gauge>,
-    healthy: Family<Check, Gauge>,
-    build: Family<Build, Gauge>,
-    unavailable: Family<ApiService, Gauge>,
+    healthy: Gauges<2>,
+    unavailable: Gauges<1>,
     /// It only grows. As a counter, its name in OpenMetrics would be that of `unavailable`.
-    outages: Family<Outage, Gauge>,
+    outages: Gauges<2>,
     lifetimes: Histogram,
 }
 
@@ -143,7 +118,6 @@ impl Metrics {
             in_flight: Family::default(),
             objects: Series::new(Gauge::default),
             healthy: Family::default(),
-            build: Family::default(),
             unavailable: Family::default(),
             outages: Family::default(),
             lifetimes: Histogram::new(LIFETIMES),
@@ -162,8 +136,9 @@ impl Metrics {
         let help = "Requests in flight, excluding long-running requests";
         registry.register("apiserver_current_inflight_requests", help, metrics.in_flight.clone());
         registry.register("apiserver_storage_objects", "Objects in the store", metrics.objects.family());
-        registry.register("kubernetes_build_info", "Always 1; the version is in the labels", metrics.build.clone());
-        metrics.build.get_or_create(&Build { git_version: version::git_version() }).set(1);
+        let build = Gauges::<1>::default();
+        build.get_or_create(&[("git_version", version::git_version())]).set(1);
+        registry.register("kubernetes_build_info", "Always 1; the version is in the labels", build);
         let help = "1 if this master's last check of an aggregated API server failed";
         registry.register("aggregator_unavailable_apiservice", help, metrics.unavailable.clone());
         let help = "How often an aggregated API server has become unavailable";
@@ -210,7 +185,9 @@ impl Metrics {
     /// Takes down what is counted by looking.
     pub(crate) fn look(&self, [reads, writes]: [usize; 2], storage: &Storage) {
         for (request_kind, taken) in [("readOnly", reads), ("mutating", writes)] {
-            self.in_flight.get_or_create(&Sort { request_kind }).set(i64::try_from(taken).unwrap_or(i64::MAX));
+            self.in_flight
+                .get_or_create(&[("request_kind", request_kind.to_owned())])
+                .set(i64::try_from(taken).unwrap_or(i64::MAX));
         }
         let view = storage.view();
         for resource in storage.resources().iter().filter(|resource| resource.kind.stored) {
@@ -227,13 +204,13 @@ impl Metrics {
     pub(crate) fn set_api_services(&self, services: impl Iterator<Item = (String, bool)>) {
         self.unavailable.clear();
         for (name, available) in services {
-            self.unavailable.get_or_create(&ApiService { name }).set(i64::from(!available));
+            self.unavailable.get_or_create(&[("name", name)]).set(i64::from(!available));
         }
     }
 
     /// Records that an aggregated API server has become unavailable.
     pub(crate) fn api_service_failed(&self, name: String, reason: &'static str) {
-        self.outages.get_or_create(&Outage { name, reason }).inc();
+        self.outages.get_or_create(&[("name", name), ("reason", reason.to_owned())]).inc();
     }
 
     /// Records a request whose client certificate expires in so many seconds.
@@ -243,8 +220,10 @@ impl Metrics {
 
     /// Takes down whether the checks of an endpoint pass.
     pub(crate) fn checked(&self, endpoint: &'static str, checks: &[(&'static str, bool)]) {
-        for (name, passed) in checks {
-            self.healthy.get_or_create(&Check { name, r#type: endpoint }).set(i64::from(*passed));
+        for &(name, passed) in checks {
+            self.healthy
+                .get_or_create(&[("name", name.to_owned()), ("type", endpoint.to_owned())])
+                .set(i64::from(passed));
         }
     }
 }
