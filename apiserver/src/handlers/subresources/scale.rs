@@ -14,7 +14,7 @@ use http::StatusCode;
 
 use super::expected;
 use crate::{
-    error::{Error, Result},
+    error::Result,
     handlers::verbs::{self, patch},
     request::{
         body::{self, Expected},
@@ -32,19 +32,19 @@ pub(super) async fn serve(context: &RequestContext, body: Body) -> Result<Respon
     let (Some(subresource), Some(fields)) = (context.subresource, &context.resource.kind.scale) else {
         return Err(Status::no_such_resource().into());
     };
-    let expected = expected(subresource)?;
+    let scaler = Scaler { context, expected: expected(subresource)?, fields };
     match context.verb() {
         "get" => {
             parse_revision(context.query().text("resourceVersion"))?;
             let live = context.target().latest().await?;
-            Ok(answer(context, &scale(&live.object, live.revision, &expected, fields)))
+            Ok(scaler.respond(&live.object, live.revision))
         }
         "update" => {
             let options = WriteOptions::parse(context.query(), "UpdateOptions")?;
-            let wanted = verbs::decode_as(context, body, &expected, options.field_validation).await?;
-            save(context, &options, &expected, fields, &|_| Ok(wanted.clone())).await
+            let wanted = verbs::decode_as(context, body, &scaler.expected, options.field_validation).await?;
+            scaler.save(&options, &|_| Ok(wanted.clone())).await
         }
-        _ if context.info().applies() => server_side_apply(context, body, &expected, fields).await,
+        _ if context.info().applies() => scaler.server_side_apply(body).await,
         _ => {
             let options = WriteOptions::parse(context.query(), "PatchOptions")?;
             let apply = patch::form(context)?;
@@ -53,146 +53,142 @@ pub(super) async fn serve(context: &RequestContext, body: Body) -> Result<Respon
                 let decoded = apply(scale, &bytes).map_err(|error| Status::bad_request(error.to_string()))?;
                 Ok(decoded.object)
             };
-            save(context, &options, &expected, fields, &patched).await
+            scaler.save(&options, &patched).await
         }
     }
 }
 
-async fn save(
-    context: &RequestContext,
-    options: &WriteOptions,
-    expected: &Expected<'_>,
-    fields: &ScaleFields,
-    wanted: &(dyn Fn(&Object) -> Result<Object> + Sync),
-) -> Result<Response> {
-    let draft = |live: Option<&Live>| {
-        let live = live.ok_or_else(|| context.not_found())?;
-        let mut wanted = wanted(&scale(&live.object, live.revision, expected, fields))?;
-        verbs::check_namespace(context, &mut wanted)?;
-        verbs::check_name(context, &wanted)?;
-        check_metadata(context, &wanted, expected, live)?;
-        let mut object = live.object.clone();
-        set_replicas(&mut object, fields, replicas(&wanted, expected)?.unwrap_or_default());
-        let revision = parse_revision(wanted.resource_version())?.filter(|revision| *revision > 0);
-        Ok(Draft { object, owned: false, revision })
-    };
-    write_scaled(context, options, expected, fields, &draft).await
-}
-
-/// Applies the count as a configuration of the object itself, so that whoever applies either owns the same field.
-async fn server_side_apply(
-    context: &RequestContext,
-    body: Body,
-    expected: &Expected<'_>,
-    fields: &ScaleFields,
-) -> Result<Response> {
-    let options = WriteOptions::parse(context.query(), "PatchOptions")?;
-    let (mut wanted, _) = patch::configuration(context, body, expected, &options).await?;
-    Scale::edit(&mut wanted).metadata().name().set(context.name());
-    let revision = parse_revision(wanted.resource_version())?.filter(|revision| *revision > 0);
-    let kind = context.resource.kind;
-    let mut applied = Object::new(&kind.api_version(), kind.kind, kind.ty);
-    if let Some(replicas) = replicas(&wanted, expected)? {
-        set_replicas(&mut applied, fields, replicas);
-    }
-    let draft = |live: Option<&Live>| {
-        check_metadata(context, &wanted, expected, live.ok_or_else(|| context.not_found())?)?;
-        let object = field_manager::apply(context, live, &applied, &options)?;
-        Ok(Draft { object, owned: true, revision })
-    };
-    write_scaled(context, &options, expected, fields, &draft).await
-}
-
-/// None of a Scale's metadata is stored, but its UID is a precondition.
-fn check_metadata(context: &RequestContext, wanted: &Object, expected: &Expected<'_>, live: &Live) -> Result<()> {
-    verbs::update::check_identity(context, wanted, Some(live))?;
-    let errors = context.resource.kind.validate_metadata(wanted);
-    if errors.is_empty() {
-        return Ok(());
-    }
-    Err(Status::invalid(Grouped::new(expected.group, expected.kind), wanted.name(), &errors).into())
-}
-
-async fn write_scaled(
-    context: &RequestContext,
-    options: &WriteOptions,
-    expected: &Expected<'_>,
-    fields: &ScaleFields,
-    draft: Drafter<'_>,
-) -> Result<Response> {
-    let subject = Subject::Projected(&ScaleOf { expected, fields });
-    let written = write_as(context.target(), Presence::Present, options, draft, subject).await?;
-    let revision = written.object.resource_version().parse().unwrap_or_default();
-    Ok(answer(context, &scale(&written.object, revision, expected, fields)))
-}
-
-/// Policies and webhooks see the Scale, not the scaled object.
-struct ScaleOf<'a> {
-    expected: &'a Expected<'a>,
+/// One request for the Scale of an object.
+struct Scaler<'a> {
+    context: &'a RequestContext,
+    expected: Expected<'a>,
     fields: &'a ScaleFields,
 }
 
-impl Projection for ScaleOf<'_> {
+impl Scaler<'_> {
+    async fn save(
+        &self,
+        options: &WriteOptions,
+        wanted: &(dyn Fn(&Object) -> Result<Object> + Sync),
+    ) -> Result<Response> {
+        let draft = |live: Option<&Live>| {
+            let live = live.ok_or_else(|| self.context.not_found())?;
+            let mut wanted = wanted(&self.scale(&live.object, live.revision))?;
+            verbs::check_namespace(self.context, &mut wanted)?;
+            verbs::check_name(self.context, &wanted)?;
+            self.check_metadata(&wanted, live)?;
+
+            let mut object = live.object.clone();
+            set_replicas(&mut object, self.fields, self.replicas(&wanted)?.unwrap_or_default());
+            let revision = parse_revision(wanted.resource_version())?.filter(|revision| *revision > 0);
+            Ok(Draft { object, owned: false, revision })
+        };
+        self.write(options, &draft).await
+    }
+
+    /// Applies the count as a configuration of the object itself, so that whoever applies either owns the same field.
+    async fn server_side_apply(&self, body: Body) -> Result<Response> {
+        let context = self.context;
+        let options = WriteOptions::parse(context.query(), "PatchOptions")?;
+        let (mut wanted, _) = patch::configuration(context, body, &self.expected, &options).await?;
+        Scale::edit(&mut wanted).metadata().name().set(context.name());
+        let revision = parse_revision(wanted.resource_version())?.filter(|revision| *revision > 0);
+
+        let kind = context.resource.kind;
+        let mut applied = Object::new(&kind.api_version(), kind.kind, kind.ty);
+        if let Some(replicas) = self.replicas(&wanted)? {
+            set_replicas(&mut applied, self.fields, replicas);
+        }
+
+        let draft = |live: Option<&Live>| {
+            self.check_metadata(&wanted, live.ok_or_else(|| context.not_found())?)?;
+            let object = field_manager::apply(context, live, &applied, &options)?;
+            Ok(Draft { object, owned: true, revision })
+        };
+        self.write(&options, &draft).await
+    }
+
+    /// None of a Scale's metadata is stored, but its UID is a precondition.
+    fn check_metadata(&self, wanted: &Object, live: &Live) -> Result<()> {
+        verbs::update::check_identity(self.context, wanted, Some(live))?;
+        self.check(wanted, &self.context.resource.kind.validate_metadata(wanted))
+    }
+
+    /// The count that a Scale asks for. An apply tells an absent count from 0, which a view does not.
+    fn replicas(&self, wanted: &Object) -> Result<Option<i64>> {
+        let replicas = wanted.body.i64_at("spec.replicas");
+        let mut errors = Errors::default();
+        if let Some(negative @ ..0) = replicas {
+            errors.invalid(&Path::SPEC.field("replicas"), negative, "must be greater than or equal to 0");
+        }
+        self.check(wanted, &errors).map(|()| replicas)
+    }
+
+    fn check(&self, wanted: &Object, errors: &Errors) -> Result<()> {
+        if errors.is_empty() {
+            return Ok(());
+        }
+        Err(Status::invalid(Grouped::new(self.expected.group, self.expected.kind), wanted.name(), errors).into())
+    }
+
+    async fn write(&self, options: &WriteOptions, draft: Drafter<'_>) -> Result<Response> {
+        let written =
+            write_as(self.context.target(), Presence::Present, options, draft, Subject::Projected(self)).await?;
+        let revision = written.object.resource_version().parse().unwrap_or_default();
+        Ok(self.respond(&written.object, revision))
+    }
+
+    fn respond(&self, object: &Object, revision: i64) -> Response {
+        let encoding = self.context.encoding;
+        respond(StatusCode::OK, encoding, encode::body(&self.scale(object, revision), encoding).into())
+    }
+
+    /// The Scale of an object.
+    fn scale(&self, object: &Object, revision: i64) -> Object {
+        let api_version = format!("{}/{}", self.expected.group, self.expected.version);
+        let mut scale = Object::new(&api_version, self.expected.kind, self.expected.ty);
+        scale.set_resource_version(revision);
+        let mut editor = Scale::edit(&mut scale);
+        let mut metadata = editor.metadata();
+        metadata.name().set(object.name());
+        metadata.namespace().set(object.namespace());
+        metadata.uid().set(object.uid());
+        metadata.creation_timestamp().copy_from(view::metadata(object).creation_timestamp());
+        metadata.make_struct().drop_zeros();
+        if let Some(replicas) = object.body.i64_at(self.fields.replicas) {
+            editor.spec().replicas().set(replicas);
+        }
+        // The status of a custom resource without a schema is one of its unknown fields.
+        let at = |path: &str| path.split_once('.').and_then(|(first, rest)| object.body.member(first)?.at(rest));
+        editor.status().replicas().set(at(self.fields.status_replicas).and_then(Node::as_i64).unwrap_or_default());
+        match at(self.fields.selector) {
+            // A custom resource has it as text.
+            Some(Node::Str(selector)) => editor.status().selector().set(&**selector),
+            Some(selector) => {
+                let selector = apimachinery::selector::LabelSelector::from_object(selector).unwrap_or_default();
+                editor.status().selector().set(selector.to_string());
+            }
+            None => {}
+        }
+        scale
+    }
+}
+
+/// Policies and webhooks see the Scale, not the scaled object.
+impl Projection for Scaler<'_> {
     fn project(&self, object: &Object) -> Object {
-        let mut scale =
-            scale(object, object.resource_version().parse().unwrap_or_default(), self.expected, self.fields);
+        let mut scale = self.scale(object, object.resource_version().parse().unwrap_or_default());
         scale.body.drop_zeros();
         scale
     }
 
     fn merge(&self, scale: &Object, object: &mut Object) -> Result<()> {
-        let count = replicas(scale, self.expected)?.unwrap_or_default();
+        let count = self.replicas(scale)?.unwrap_or_default();
         if object.body.i64_at(self.fields.replicas).unwrap_or_default() != count {
             set_replicas(object, self.fields, count);
         }
         Ok(())
     }
-}
-
-/// The count that a Scale asks for. An apply tells an absent count from 0, which a view does not.
-fn replicas(wanted: &Object, expected: &Expected<'_>) -> Result<Option<i64>> {
-    match wanted.body.i64_at("spec.replicas") {
-        Some(replicas) if replicas < 0 => Err(negative(wanted, replicas, expected)),
-        replicas => Ok(replicas),
-    }
-}
-
-fn negative(wanted: &Object, replicas: i64, expected: &Expected<'_>) -> Error {
-    let mut errors = Errors::default();
-    let path = Path::SPEC;
-    errors.invalid(&path.field("replicas"), replicas, "must be greater than or equal to 0");
-    let kind = Grouped::new(expected.group, expected.kind);
-    Status::invalid(kind, wanted.name(), &errors).into()
-}
-
-/// The Scale of an object.
-fn scale(object: &Object, revision: i64, expected: &Expected<'_>, fields: &ScaleFields) -> Object {
-    let api_version = format!("{}/{}", expected.group, expected.version);
-    let mut scale = Object::new(&api_version, expected.kind, expected.ty);
-    scale.set_resource_version(revision);
-    let mut editor = Scale::edit(&mut scale);
-    let mut metadata = editor.metadata();
-    metadata.name().set(object.name());
-    metadata.namespace().set(object.namespace());
-    metadata.uid().set(object.uid());
-    metadata.creation_timestamp().copy_from(view::metadata(object).creation_timestamp());
-    metadata.make_struct().drop_zeros();
-    if let Some(replicas) = object.body.i64_at(fields.replicas) {
-        editor.spec().replicas().set(replicas);
-    }
-    // The status of a custom resource without a schema is one of its unknown fields.
-    let at = |path: &str| path.split_once('.').and_then(|(first, rest)| object.body.member(first)?.at(rest));
-    editor.status().replicas().set(at(fields.status_replicas).and_then(Node::as_i64).unwrap_or_default());
-    match at(fields.selector) {
-        // A custom resource has it as text.
-        Some(Node::Str(selector)) => editor.status().selector().set(&**selector),
-        Some(selector) => {
-            let selector = apimachinery::selector::LabelSelector::from_object(selector).unwrap_or_default();
-            editor.status().selector().set(selector.to_string());
-        }
-        None => {}
-    }
-    scale
 }
 
 /// Sets the wanted count, below maps that may not be there yet.
@@ -226,8 +222,4 @@ fn set_replicas(object: &mut Object, fields: &ScaleFields, replicas: i64) {
         Some(Node::Map(map)) => drop(map.insert(name, replicas)),
         _ => {}
     }
-}
-
-fn answer(context: &RequestContext, scale: &Object) -> Response {
-    respond(StatusCode::OK, context.encoding, encode::body(scale, context.encoding).into())
 }
