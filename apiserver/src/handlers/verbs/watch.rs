@@ -76,6 +76,9 @@ pub(super) async fn watch(context: &RequestContext) -> Result<Response> {
     let period = if selection.narrowed.is_some() { NARROWED_BOOKMARKS } else { BOOKMARKS };
     let mut bookmarks = interval_at(Instant::now() + period, period);
     bookmarks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let connection = context.extensions().get::<Arc<Connection>>().cloned();
+    let reader = Reader { owner: Owner::of(context.user()), connection };
+
     let watcher = Watcher {
         server: context.server.clone(),
         resource: context.resource.clone(),
@@ -90,7 +93,7 @@ pub(super) async fn watch(context: &RequestContext) -> Result<Response> {
         encoding: context.encoding,
         show,
         stage: if initial {
-            Stage::Initial { start, next: String::new(), pages: Pages::of(context, options.clone()) }
+            Stage::Initial(Pages::of(context, options.clone(), start, reader.clone()))
         } else {
             Stage::Live
         },
@@ -100,10 +103,7 @@ pub(super) async fn watch(context: &RequestContext) -> Result<Response> {
         last_bookmark: options.bookmarks.then(|| end - BEFORE_END.min(Duration::from_secs(seconds) / 2)),
         end,
         ended,
-        backlog: Backlog::new(Reader {
-            owner: Owner::of(context.user()),
-            connection: context.extensions().get::<Arc<Connection>>().cloned(),
-        }),
+        backlog: Backlog::new(reader),
         _open: context.server.metrics.open(context.info()),
         _heartbeats: Watched::by(context),
     };
@@ -147,12 +147,7 @@ fn answer(context: &RequestContext, pieces: impl Stream<Item = Bytes> + Send + '
 }
 
 enum Stage {
-    /// What was there at the revision `start`, from the key `next` on.
-    Initial {
-        start: i64,
-        next: String,
-        pages: Pages,
-    },
+    Initial(Pages),
     Live,
     Ended,
 }
@@ -160,17 +155,21 @@ enum Stage {
 /// How the initial events are made.
 #[derive(Clone)]
 struct Pages {
+    /// The revision at which the objects are listed.
+    revision: i64,
+    /// The continue token of the next page.
+    token: String,
     objects: usize,
     cost: Cost,
     reader: Reader,
 }
 
 impl Pages {
-    fn of(context: &RequestContext, options: ListOptions) -> Self {
+    fn of(context: &RequestContext, options: ListOptions, revision: i64, reader: Reader) -> Self {
         let objects = (INITIAL_PAGE_BYTES / cost::collection(context).1.max(1)).clamp(1, INITIAL_PAGE);
-        let connection = context.extensions().get::<Arc<Connection>>().cloned();
         let cost = cost::of_list(context, &ListOptions { limit: objects, ..options });
-        Self { objects, cost, reader: Reader { owner: Owner::of(context.user()), connection } }
+        let token = ContinueToken { revision: Some(revision), start: String::new() }.encode();
+        Self { revision, token, objects, cost, reader }
     }
 }
 
@@ -225,12 +224,13 @@ impl Watcher {
     /// The next bytes for the client: everything that is ready at once.
     async fn next(&mut self) -> Option<Bytes> {
         loop {
-            let bytes = match &mut self.stage {
+            let bytes = match &self.stage {
                 Stage::Ended => return None,
-                Stage::Initial { start, next, pages } => {
-                    let (start, next, pages) = (*start, std::mem::take(next), pages.clone());
-                    let (server, reader, cost) = (self.server.clone(), pages.reader.clone(), pages.cost);
-                    Box::pin(server.flow_control.initial_events(reader, cost, self.initial(start, next, pages))).await
+                Stage::Initial(pages) => {
+                    let pages = pages.clone();
+                    let server = self.server.clone();
+                    Box::pin(server.flow_control.initial_events(pages.reader.clone(), pages.cost, self.initial(pages)))
+                        .await
                 }
                 Stage::Live => self.live().await,
             };
@@ -246,9 +246,8 @@ impl Watcher {
     }
 
     /// What is there already, page by page at one revision.
-    async fn initial(&mut self, start: i64, next: String, pages: Pages) -> Result<Bytes> {
-        let token = ContinueToken { revision: Some(start), start: next };
-        let options = ListOptions { limit: pages.objects, continue_token: token.encode(), ..ListOptions::default() };
+    async fn initial(&mut self, pages: Pages) -> Result<Bytes> {
+        let options = ListOptions { limit: pages.objects, continue_token: pages.token, ..ListOptions::default() };
         let mut page = self.server.list(&self.resource, &self.namespace, &options, &self.selection).await?;
         if let Some(converting) = self.converting.clone() {
             let converter = self.converter(&converting);
@@ -263,16 +262,16 @@ impl Watcher {
                     frame::frame(WatchEventType::Added, object, revision, &self.resource, self.encoding, self.show)?
                 }
             };
-            self.shown(&mut out, &frame);
+            out.extend_from_slice(&frame);
+            self.show.columns_known |= matches!(self.encoding.target, Target::Table(_));
         }
         if page.about.next.is_empty() {
             self.stage = Stage::Live;
             if self.streamed {
-                out.extend_from_slice(&frame::bookmark(&self.resource, start, true, self.encoding, self.show));
+                out.extend_from_slice(&frame::bookmark(&self.resource, pages.revision, true, self.encoding, self.show));
             }
         } else {
-            let next = ContinueToken::decode(&page.about.next).map_err(Status::internal)?.start;
-            self.stage = Stage::Initial { start, next, pages };
+            self.stage = Stage::Initial(Pages { token: page.about.next, ..pages });
         }
         Ok(out.into())
     }
@@ -377,10 +376,5 @@ impl Watcher {
         let batch = self.converted(batch).await?;
         let make = || frames(&batch, &self.resource, &self.selection, self.encoding, &mut self.show);
         self.backlog.make(&self.server.flow_control, make).await
-    }
-
-    fn shown(&mut self, out: &mut Vec<u8>, frame: &[u8]) {
-        out.extend_from_slice(frame);
-        self.show.columns_known |= matches!(self.encoding.target, Target::Table(_));
     }
 }
