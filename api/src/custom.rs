@@ -123,12 +123,12 @@ impl Compiler {
             version.selectable().map(|path| SelectableField::text(self.text(path))).collect();
         let field_paths = Vec::leak(selectable.iter().map(|field| field.path).collect());
         let has_conversion_webhook = definition.has_conversion_webhook();
-        let custom = Custom { slots, list_kind: self.text(names.list_kind), cells, has_conversion_webhook };
+        let singular = self.text(names.singular);
+        let custom = Custom { slots, list_kind: self.text(names.list_kind), singular, cells, has_conversion_webhook };
         Box::leak(Box::new(Kind {
             group: self.text(definition.group()),
             version: self.text(version.name()),
             plural: self.text(definition.plural()),
-            singular: self.text(names.singular),
             kind,
             short_names: self.list(&names.short_names),
             categories: self.list(&names.categories),

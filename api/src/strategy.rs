@@ -141,8 +141,6 @@ pub struct Kind {
     pub version: &'static str,
     /// Resource name in URLs.
     pub plural: &'static str,
-    /// Resource name of one.
-    pub singular: &'static str,
     /// Name of the kind.
     pub kind: &'static str,
     /// What kubectl also calls it.
@@ -252,7 +250,6 @@ impl Kind {
         group: "",
         version: "v1",
         plural: "",
-        singular: "",
         kind: "",
         short_names: &[],
         categories: &[],
@@ -299,9 +296,14 @@ impl Kind {
         custom: None,
     };
 
-    /// A question that is answered and forgotten; override names, type and rules.
+    /// A question that is answered and forgotten; override group, plural, type and rules.
     pub const QUESTION: Self =
         Self { scope: Scope::Cluster, verbs: CREATE_ONLY, stored: false, name_rule: |_| Vec::new(), ..Self::BASE };
+
+    /// Takes the shape and the kind's name from a type of the schema.
+    pub const fn for_type(self, ty: Type) -> Self {
+        Self { kind: ty.name, ty, ..self }
+    }
 
     /// An older name of a kind, with its shape and its rules, so that old manifests apply. It has neither short names nor
     /// categories: a command that names no group means the present one.
@@ -318,6 +320,11 @@ impl Kind {
     /// The beta of a kind that is stable by now: a view in the same group, which is not served unless it is switched on.
     pub const fn preview(present: &'static Self, version: &'static str, deprecation: &'static str) -> Self {
         Self { served_by_default: false, ..Self::view(present, present.group, version, deprecation) }
+    }
+
+    /// The resource name of one object, such as `deployment`.
+    pub fn singular(&self) -> String {
+        self.custom.map_or_else(|| self.kind.to_ascii_lowercase(), |custom| custom.singular.to_owned())
     }
 
     /// `apps/v1`, or `v1` for the core group.

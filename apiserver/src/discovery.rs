@@ -215,7 +215,7 @@ fn group_value(group: &str, versions: &[(&str, Origin<'_>)]) -> Value {
 fn entries(kind: &Kind) -> Vec<Value> {
     let mut resource = json!({
         "name": kind.plural,
-        "singularName": kind.singular,
+        "singularName": kind.singular(),
         "namespaced": kind.is_namespaced(),
         "kind": kind.kind,
         "verbs": kind.verbs,

@@ -91,7 +91,7 @@ fn a_definition_is_one_kind_for_each_version() {
     let kinds = kinds(CRON_TABS);
     let [stable, beta] = kinds[..] else { panic!("{kinds:?}") };
     assert_eq!(
-        (stable.api_version().as_str(), stable.plural, stable.singular),
+        (stable.api_version().as_str(), stable.plural, stable.singular().as_str()),
         ("stable.example.com/v1", "crontabs", "crontab")
     );
     assert_eq!((stable.list_kind().as_str(), stable.short_names), ("CronTabList", &["ct"][..]));

@@ -25,6 +25,7 @@ const CELL_BYTES: usize = 16 * 1024;
 pub struct Custom {
     pub(crate) slots: &'static Slots,
     pub(crate) list_kind: &'static str,
+    pub(crate) singular: &'static str,
     pub(crate) cells: Box<[Source]>,
     pub(crate) has_conversion_webhook: bool,
 }

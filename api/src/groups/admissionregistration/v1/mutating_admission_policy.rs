@@ -22,9 +22,6 @@ use crate::table::{Row, age_column, column, integer, name_column};
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "mutatingadmissionpolicies",
-    singular: "mutatingadmissionpolicy",
-    kind: "MutatingAdmissionPolicy",
-    ty: &types::ADMISSIONREGISTRATION_V1_MUTATING_ADMISSION_POLICY,
     columns: &[
         name_column(),
         integer("Mutations", "The number of mutations."),
@@ -34,7 +31,7 @@ pub static KIND: Kind = Kind {
     row,
     defaults: policy::defaults,
     check,
-    ..policy::BASE
+    ..policy::BASE.for_type(&types::ADMISSIONREGISTRATION_V1_MUTATING_ADMISSION_POLICY)
 };
 
 fn row(object: &Object, now: Timestamp) -> Row {

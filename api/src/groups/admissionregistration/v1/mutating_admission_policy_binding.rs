@@ -13,11 +13,8 @@ use crate::strategy::Kind;
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "mutatingadmissionpolicybindings",
-    singular: "mutatingadmissionpolicybinding",
-    kind: "MutatingAdmissionPolicyBinding",
-    ty: &types::ADMISSIONREGISTRATION_V1_MUTATING_ADMISSION_POLICY_BINDING,
     check,
-    ..binding::BASE
+    ..binding::BASE.for_type(&types::ADMISSIONREGISTRATION_V1_MUTATING_ADMISSION_POLICY_BINDING)
 };
 
 fn check(object: &Object, errors: &mut Errors) {

@@ -12,11 +12,8 @@ use crate::strategy::Kind;
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "mutatingwebhookconfigurations",
-    singular: "mutatingwebhookconfiguration",
-    kind: "MutatingWebhookConfiguration",
-    ty: &types::ADMISSIONREGISTRATION_V1_MUTATING_WEBHOOK_CONFIGURATION,
     defaults,
-    ..webhook::BASE
+    ..webhook::BASE.for_type(&types::ADMISSIONREGISTRATION_V1_MUTATING_WEBHOOK_CONFIGURATION)
 };
 
 fn defaults(configuration: &mut Struct) {

@@ -26,10 +26,7 @@ const REASONS: [&str; 3] = ["Forbidden", "Invalid", "RequestEntityTooLarge"];
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "validatingadmissionpolicies",
-    singular: "validatingadmissionpolicy",
-    kind: "ValidatingAdmissionPolicy",
     subresources: &[Subresource::status("ValidatingAdmissionPolicy")],
-    ty: &types::ADMISSIONREGISTRATION_V1_VALIDATING_ADMISSION_POLICY,
     columns: &[
         name_column(),
         integer("Validations", "The number of validations."),
@@ -40,7 +37,7 @@ pub static KIND: Kind = Kind {
     defaults: policy::defaults,
     check,
     check_status_update: |new, old, errors| check_ratcheted(new, old, check_status, errors),
-    ..policy::BASE
+    ..policy::BASE.for_type(&types::ADMISSIONREGISTRATION_V1_VALIDATING_ADMISSION_POLICY)
 };
 
 fn row(object: &Object, now: Timestamp) -> Row {

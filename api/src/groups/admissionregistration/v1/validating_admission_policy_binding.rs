@@ -15,11 +15,8 @@ const ACTIONS: [&str; 3] = ["Audit", "Deny", "Warn"];
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "validatingadmissionpolicybindings",
-    singular: "validatingadmissionpolicybinding",
-    kind: "ValidatingAdmissionPolicyBinding",
-    ty: &types::ADMISSIONREGISTRATION_V1_VALIDATING_ADMISSION_POLICY_BINDING,
     check,
-    ..binding::BASE
+    ..binding::BASE.for_type(&types::ADMISSIONREGISTRATION_V1_VALIDATING_ADMISSION_POLICY_BINDING)
 };
 
 fn check(object: &Object, errors: &mut Errors) {

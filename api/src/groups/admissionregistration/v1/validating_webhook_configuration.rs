@@ -8,10 +8,7 @@ use crate::strategy::Kind;
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "validatingwebhookconfigurations",
-    singular: "validatingwebhookconfiguration",
-    kind: "ValidatingWebhookConfiguration",
-    ty: &types::ADMISSIONREGISTRATION_V1_VALIDATING_WEBHOOK_CONFIGURATION,
-    ..webhook::BASE
+    ..webhook::BASE.for_type(&types::ADMISSIONREGISTRATION_V1_VALIDATING_WEBHOOK_CONFIGURATION)
 };
 
 #[cfg(test)]

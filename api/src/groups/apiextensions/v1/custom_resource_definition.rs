@@ -29,13 +29,10 @@ pub use naming::{conditions_true, settle};
 pub static KIND: Kind = Kind {
     group: "apiextensions.k8s.io",
     plural: "customresourcedefinitions",
-    singular: "customresourcedefinition",
-    kind: "CustomResourceDefinition",
     short_names: &["crd", "crds"],
     categories: &["api-extensions"],
     scope: Scope::Cluster,
     subresources: &[Subresource::status("CustomResourceDefinition")],
-    ty: &types::APIEXTENSIONS_V1_CUSTOM_RESOURCE_DEFINITION,
     columns: &[
         name_column(),
         column("Scope", "Whether the objects are namespaced."),
@@ -58,7 +55,7 @@ pub static KIND: Kind = Kind {
     check_status_update: |new, old, errors| check_ratcheted(new, old, check::check_status, errors),
     on_delete,
     warnings,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::APIEXTENSIONS_V1_CUSTOM_RESOURCE_DEFINITION)
 };
 
 fn row(definition: &Object, _now: Timestamp) -> Row {

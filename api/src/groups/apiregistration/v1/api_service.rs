@@ -23,12 +23,9 @@ const VERSION_PRIORITY_MAX: i64 = 1000;
 pub static KIND: Kind = Kind {
     group: "apiregistration.k8s.io",
     plural: "apiservices",
-    singular: "apiservice",
-    kind: "APIService",
     categories: &["api-extensions"],
     scope: Scope::Cluster,
     subresources: &[Subresource::status("APIService")],
-    ty: &types::APIREGISTRATION_V1_API_SERVICE,
     columns: &[
         name_column(),
         column("Service", "The Service that serves the version, or Local."),
@@ -57,7 +54,7 @@ pub static KIND: Kind = Kind {
             errors.check_one_of(&path.index(index).field("status"), condition.status(), &["True", "False", "Unknown"]);
         }
     },
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::APIREGISTRATION_V1_API_SERVICE)
 };
 
 /// What this API server serves itself can be used from the beginning.

@@ -18,9 +18,6 @@ use crate::table::{Row, age_column, column, name_column};
 pub static KIND: Kind = Kind {
     group: "apps",
     plural: "controllerrevisions",
-    singular: "controllerrevision",
-    kind: "ControllerRevision",
-    ty: &types::APPS_V1_CONTROLLER_REVISION,
     columns: &[
         name_column(),
         column("Controller", "The object that owns this revision."),
@@ -33,7 +30,7 @@ pub static KIND: Kind = Kind {
         let [new, old] = [new, old].map(|revision| ControllerRevision::of(revision).data().as_node());
         check_immutable(new, old, &Path::Root.field("data"), errors);
     },
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::APPS_V1_CONTROLLER_REVISION)
 };
 
 fn row(revision: &Object, now: Timestamp) -> Row {

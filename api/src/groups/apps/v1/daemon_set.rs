@@ -26,12 +26,9 @@ pub(crate) const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.gene
 pub static KIND: Kind = Kind {
     group: "apps",
     plural: "daemonsets",
-    singular: "daemonset",
-    kind: "DaemonSet",
     short_names: &["ds"],
     categories: &["all"],
     subresources: &[Subresource::status("DaemonSet")],
-    ty: &types::APPS_V1_DAEMON_SET,
     columns: &[
         name_column(),
         integer("Desired", "Nodes that should run the pod."),
@@ -55,7 +52,7 @@ pub static KIND: Kind = Kind {
     check_update: workload::check_update,
     check_status_update,
     warnings: pod_template::warnings,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::APPS_V1_DAEMON_SET)
 };
 
 fn defaults(set: &mut Struct) {

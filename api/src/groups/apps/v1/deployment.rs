@@ -23,12 +23,9 @@ use crate::table::{CONTAINERS, Cell, IMAGES, Row, SELECTOR, age_column, column, 
 pub static KIND: Kind = Kind {
     group: "apps",
     plural: "deployments",
-    singular: "deployment",
-    kind: "Deployment",
     short_names: &["deploy"],
     categories: &["all"],
     subresources: &[Subresource::SCALE, Subresource::status("Deployment")],
-    ty: &types::APPS_V1_DEPLOYMENT,
     columns: &[
         name_column(),
         column("Ready", "Ready pods, out of the desired number."),
@@ -48,7 +45,7 @@ pub static KIND: Kind = Kind {
     check_status_update,
     host_names: pod_template::HOST_NAMES,
     warnings: pod_template::warnings,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::APPS_V1_DEPLOYMENT)
 };
 
 fn defaults(deployment: &mut Struct) {

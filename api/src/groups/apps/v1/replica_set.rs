@@ -19,12 +19,9 @@ use crate::table::{CONTAINERS, IMAGES, Row, SELECTOR, age_column, integer, name_
 pub static KIND: Kind = Kind {
     group: "apps",
     plural: "replicasets",
-    singular: "replicaset",
-    kind: "ReplicaSet",
     short_names: &["rs"],
     categories: &["all"],
     subresources: &[Subresource::SCALE, Subresource::status("ReplicaSet")],
-    ty: &types::APPS_V1_REPLICA_SET,
     columns: &[
         name_column(),
         integer("Desired", "The desired number of pods."),
@@ -44,7 +41,7 @@ pub static KIND: Kind = Kind {
     check_status_update,
     host_names: pod_template::HOST_NAMES,
     warnings: pod_template::warnings,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::APPS_V1_REPLICA_SET)
 };
 
 fn defaults(set: &mut Struct) {

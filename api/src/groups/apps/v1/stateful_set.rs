@@ -38,12 +38,9 @@ const MUTABLE: [&str; 7] = [
 pub static KIND: Kind = Kind {
     group: "apps",
     plural: "statefulsets",
-    singular: "statefulset",
-    kind: "StatefulSet",
     short_names: &["sts"],
     categories: &["all"],
     subresources: &[Subresource::SCALE, Subresource::status("StatefulSet")],
-    ty: &types::APPS_V1_STATEFUL_SET,
     columns: &[
         name_column(),
         column("Ready", "Ready pods, out of the desired number."),
@@ -62,7 +59,7 @@ pub static KIND: Kind = Kind {
     check_update,
     check_status_update,
     warnings,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::APPS_V1_STATEFUL_SET)
 };
 
 fn warnings(set: &Object, warnings: &mut Warnings) {

@@ -8,8 +8,5 @@ use crate::strategy::Kind;
 pub static KIND: Kind = Kind {
     group: "authentication.k8s.io",
     plural: "selfsubjectreviews",
-    singular: "selfsubjectreview",
-    kind: "SelfSubjectReview",
-    ty: &types::AUTHENTICATION_V1_SELF_SUBJECT_REVIEW,
-    ..Kind::QUESTION
+    ..Kind::QUESTION.for_type(&types::AUTHENTICATION_V1_SELF_SUBJECT_REVIEW)
 };

@@ -19,15 +19,12 @@ const SECONDS_DEFAULT: i64 = 3600;
 pub static KIND: Kind = Kind {
     group: "authentication.k8s.io",
     plural: "tokenrequests",
-    singular: "tokenrequest",
-    kind: "TokenRequest",
     scope: crate::strategy::Scope::Namespaced,
-    ty: &types::AUTHENTICATION_V1_TOKEN_REQUEST,
     defaults: |request| {
         TokenRequest::edit(request).spec().expiration_seconds().set_default(SECONDS_DEFAULT);
     },
     check,
-    ..Kind::QUESTION
+    ..Kind::QUESTION.for_type(&types::AUTHENTICATION_V1_TOKEN_REQUEST)
 };
 
 fn check(request: &apimachinery::Object, errors: &mut Errors) {

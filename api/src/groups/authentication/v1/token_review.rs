@@ -8,8 +8,5 @@ use crate::strategy::Kind;
 pub static KIND: Kind = Kind {
     group: "authentication.k8s.io",
     plural: "tokenreviews",
-    singular: "tokenreview",
-    kind: "TokenReview",
-    ty: &types::AUTHENTICATION_V1_TOKEN_REVIEW,
-    ..Kind::QUESTION
+    ..Kind::QUESTION.for_type(&types::AUTHENTICATION_V1_TOKEN_REVIEW)
 };

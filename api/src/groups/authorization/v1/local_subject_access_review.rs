@@ -8,10 +8,7 @@ use crate::strategy::Kind;
 pub static KIND: Kind = Kind {
     group: "authorization.k8s.io",
     plural: "localsubjectaccessreviews",
-    singular: "localsubjectaccessreview",
-    kind: "LocalSubjectAccessReview",
     scope: crate::strategy::Scope::Namespaced,
-    ty: &types::AUTHORIZATION_V1_LOCAL_SUBJECT_ACCESS_REVIEW,
     check: super::attributes::check_local,
-    ..Kind::QUESTION
+    ..Kind::QUESTION.for_type(&types::AUTHORIZATION_V1_LOCAL_SUBJECT_ACCESS_REVIEW)
 };

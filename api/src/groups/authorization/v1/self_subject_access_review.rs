@@ -8,9 +8,6 @@ use crate::strategy::Kind;
 pub static KIND: Kind = Kind {
     group: "authorization.k8s.io",
     plural: "selfsubjectaccessreviews",
-    singular: "selfsubjectaccessreview",
-    kind: "SelfSubjectAccessReview",
-    ty: &types::AUTHORIZATION_V1_SELF_SUBJECT_ACCESS_REVIEW,
     check: super::attributes::check,
-    ..Kind::QUESTION
+    ..Kind::QUESTION.for_type(&types::AUTHORIZATION_V1_SELF_SUBJECT_ACCESS_REVIEW)
 };

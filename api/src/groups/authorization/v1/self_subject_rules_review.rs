@@ -8,8 +8,5 @@ use crate::strategy::Kind;
 pub static KIND: Kind = Kind {
     group: "authorization.k8s.io",
     plural: "selfsubjectrulesreviews",
-    singular: "selfsubjectrulesreview",
-    kind: "SelfSubjectRulesReview",
-    ty: &types::AUTHORIZATION_V1_SELF_SUBJECT_RULES_REVIEW,
-    ..Kind::QUESTION
+    ..Kind::QUESTION.for_type(&types::AUTHORIZATION_V1_SELF_SUBJECT_RULES_REVIEW)
 };

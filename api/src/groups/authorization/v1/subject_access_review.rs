@@ -8,9 +8,6 @@ use crate::strategy::Kind;
 pub static KIND: Kind = Kind {
     group: "authorization.k8s.io",
     plural: "subjectaccessreviews",
-    singular: "subjectaccessreview",
-    kind: "SubjectAccessReview",
-    ty: &types::AUTHORIZATION_V1_SUBJECT_ACCESS_REVIEW,
     check: super::attributes::check_with_subject,
-    ..Kind::QUESTION
+    ..Kind::QUESTION.for_type(&types::AUTHORIZATION_V1_SUBJECT_ACCESS_REVIEW)
 };

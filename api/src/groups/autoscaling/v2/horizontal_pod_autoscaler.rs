@@ -30,12 +30,9 @@ pub static KIND: Kind = Kind {
     group: "autoscaling",
     version: "v2",
     plural: "horizontalpodautoscalers",
-    singular: "horizontalpodautoscaler",
-    kind: "HorizontalPodAutoscaler",
     short_names: &["hpa"],
     categories: &["all"],
     subresources: SUBRESOURCES,
-    ty: &types::AUTOSCALING_V2_HORIZONTAL_POD_AUTOSCALER,
     columns: COLUMNS,
     row,
     generation: Generation::Spec,
@@ -44,7 +41,7 @@ pub static KIND: Kind = Kind {
     check_create: |autoscaler, errors| check::group_of_target(autoscaler, None, errors),
     check_update: |new, old, errors| check::group_of_target(new, Some(old), errors),
     check_status_update,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::AUTOSCALING_V2_HORIZONTAL_POD_AUTOSCALER)
 };
 
 /// The subresources, alike in all versions.

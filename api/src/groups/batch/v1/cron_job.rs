@@ -30,12 +30,9 @@ const NAME_MAX: usize = 52;
 pub static KIND: Kind = Kind {
     group: "batch",
     plural: "cronjobs",
-    singular: "cronjob",
-    kind: "CronJob",
     short_names: &["cj"],
     categories: &["all"],
     subresources: &[Subresource::status("CronJob")],
-    ty: &types::BATCH_V1_CRON_JOB,
     columns: &[
         name_column(),
         column("Schedule", "The cron schedule."),
@@ -58,7 +55,7 @@ pub static KIND: Kind = Kind {
         let spec = CronJob::of(cron_job).spec().job_template().spec();
         job::spec_warnings(spec, &path.field("jobTemplate").field("spec"), warnings);
     },
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::BATCH_V1_CRON_JOB)
 };
 
 fn defaults(cron_job: &mut Struct) {

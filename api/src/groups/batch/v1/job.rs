@@ -39,11 +39,8 @@ const FIELDS: [SelectableField; 1] =
 pub static KIND: Kind = Kind {
     group: "batch",
     plural: "jobs",
-    singular: "job",
-    kind: "Job",
     categories: &["all"],
     subresources: &[Subresource::status("Job")],
-    ty: &types::BATCH_V1_JOB,
     selectable: &FIELDS,
     field_paths: &field_paths(&FIELDS),
     columns: &[
@@ -70,7 +67,7 @@ pub static KIND: Kind = Kind {
     check_status_update: status::check_update,
     host_names: pod_template::HOST_NAMES,
     warnings: |job, warnings| spec_warnings(Job::of(job).spec(), &Path::SPEC, warnings),
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::BATCH_V1_JOB)
 };
 
 /// Tells what is odd in the specification of a Job.

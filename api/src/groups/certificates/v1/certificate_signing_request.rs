@@ -59,13 +59,10 @@ const fn part(name: &'static str) -> Subresource {
 pub static KIND: Kind = Kind {
     group: "certificates.k8s.io",
     plural: "certificatesigningrequests",
-    singular: "certificatesigningrequest",
-    kind: "CertificateSigningRequest",
     short_names: &["csr"],
     scope: Scope::Cluster,
     subresources: &[part("approval"), part("status")],
     parts: &[Part { name: "approval", prepare: prepare_for_approval, check: conditions::check_kept }],
-    ty: &types::CERTIFICATES_V1_CERTIFICATE_SIGNING_REQUEST,
     selectable: &FIELDS,
     field_paths: &field_paths(&FIELDS),
     columns: &[
@@ -83,7 +80,7 @@ pub static KIND: Kind = Kind {
     on_status_update: conditions::keep_decisions,
     check,
     check_status_update,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::CERTIFICATES_V1_CERTIFICATE_SIGNING_REQUEST)
 };
 
 fn row(request: &Object, now: Timestamp) -> Row {

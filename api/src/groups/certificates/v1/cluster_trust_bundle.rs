@@ -24,10 +24,7 @@ const FIELDS: [SelectableField; 1] = [SelectableField::text("spec.signerName")];
 pub static KIND: Kind = Kind {
     group: "certificates.k8s.io",
     plural: "clustertrustbundles",
-    singular: "clustertrustbundle",
-    kind: "ClusterTrustBundle",
     scope: Scope::Cluster,
-    ty: &types::CERTIFICATES_V1_CLUSTER_TRUST_BUNDLE,
     selectable: &FIELDS,
     field_paths: &field_paths(&FIELDS),
     columns: &[name_column(), column("SignerName", "The signer whose certificates the bundle is for.")],
@@ -40,7 +37,7 @@ pub static KIND: Kind = Kind {
         let [new, old] = [new, old].map(|bundle| ClusterTrustBundle::of(bundle).spec().signer_name());
         immutable::check_text(new, old, &Path::SPEC.field("signerName"), errors);
     },
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::CERTIFICATES_V1_CLUSTER_TRUST_BUNDLE)
 };
 
 fn row(bundle: &Object, _: Timestamp) -> Row {

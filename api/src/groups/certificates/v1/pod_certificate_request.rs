@@ -37,10 +37,7 @@ const FIELDS: [SelectableField; 3] = [
 pub static KIND: Kind = Kind {
     group: "certificates.k8s.io",
     plural: "podcertificaterequests",
-    singular: "podcertificaterequest",
-    kind: "PodCertificateRequest",
     subresources: &[Subresource::status("PodCertificateRequest")],
-    ty: &types::CERTIFICATES_V1_POD_CERTIFICATE_REQUEST,
     selectable: &FIELDS,
     field_paths: &field_paths(&FIELDS),
     columns: &[
@@ -59,7 +56,7 @@ pub static KIND: Kind = Kind {
     check_create,
     check_update: immutable::check_spec,
     check_status_update,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::CERTIFICATES_V1_POD_CERTIFICATE_REQUEST)
 };
 
 fn answer(request: &Object) -> Option<&str> {

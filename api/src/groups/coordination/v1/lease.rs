@@ -16,9 +16,6 @@ use crate::table::{Row, age_column, column, name_column};
 pub static KIND: Kind = Kind {
     group: "coordination.k8s.io",
     plural: "leases",
-    singular: "lease",
-    kind: "Lease",
-    ty: &types::COORDINATION_V1_LEASE,
     columns: &[name_column(), column("Holder", "The holder of the lease."), age_column()],
     row,
     create_on_update: true,
@@ -26,7 +23,7 @@ pub static KIND: Kind = Kind {
     on_create: without_election,
     on_update: |lease, _| without_election(lease),
     check,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::COORDINATION_V1_LEASE)
 };
 
 /// Elections that the control plane holds are a feature that is off: nobody would heed what a lease says of them.

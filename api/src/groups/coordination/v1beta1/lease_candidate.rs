@@ -21,9 +21,6 @@ pub static KIND: Kind = Kind {
     group: "coordination.k8s.io",
     version: "v1beta1",
     plural: "leasecandidates",
-    singular: "leasecandidate",
-    kind: "LeaseCandidate",
-    ty: &types::COORDINATION_V1BETA1_LEASE_CANDIDATE,
     columns: &[
         name_column(),
         column("LeaseName", "The lease that the candidate competes for."),
@@ -35,7 +32,7 @@ pub static KIND: Kind = Kind {
     served_by_default: false,
     check,
     check_update,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::COORDINATION_V1BETA1_LEASE_CANDIDATE)
 };
 
 fn row(candidate: &Object, now: Timestamp) -> Row {

@@ -12,13 +12,10 @@ use crate::strategy::{CREATE_ONLY, Kind};
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "bindings",
-    singular: "binding",
-    kind: "Binding",
     verbs: CREATE_ONLY,
     stored: false,
-    ty: &types::CORE_V1_BINDING,
     check,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::CORE_V1_BINDING)
 };
 
 fn check(binding: &Object, errors: &mut Errors) {

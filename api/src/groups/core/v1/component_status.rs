@@ -14,12 +14,9 @@ use crate::table::{Row, column, name_column};
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "componentstatuses",
-    singular: "componentstatus",
-    kind: "ComponentStatus",
     short_names: &["cs"],
     scope: Scope::Cluster,
     verbs: &["get", "list"],
-    ty: &types::CORE_V1_COMPONENT_STATUS,
     stored: false,
     deprecation: "v1 ComponentStatus is deprecated in v1.19+",
     columns: &[
@@ -29,7 +26,7 @@ pub static KIND: Kind = Kind {
         column("Error", "The error of the health check."),
     ],
     row,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::CORE_V1_COMPONENT_STATUS)
 };
 
 fn row(component: &Object, _: Timestamp) -> Row {

@@ -18,15 +18,12 @@ const SIZE_MAX: usize = 1024 * 1024;
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "configmaps",
-    singular: "configmap",
-    kind: "ConfigMap",
     short_names: &["cm"],
-    ty: &types::CORE_V1_CONFIG_MAP,
     columns: &[name_column(), column("Data", "The number of keys."), age_column()],
     row,
     check,
     check_update: check_frozen,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::CORE_V1_CONFIG_MAP)
 };
 
 fn maps(object: &Object) -> impl Iterator<Item = (&'static str, &str, &str)> {

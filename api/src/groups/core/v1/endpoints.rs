@@ -23,17 +23,14 @@ const SHOWN_MAX: usize = 3;
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "endpoints",
-    singular: "endpoints",
-    kind: "Endpoints",
     short_names: &["ep"],
-    ty: &types::CORE_V1_ENDPOINTS,
     columns: &[name_column(), column("Endpoints", "The first addresses with their ports."), age_column()],
     row,
     create_on_update: true,
     deprecation: "v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice",
     defaults,
     check,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::CORE_V1_ENDPOINTS)
 };
 
 fn defaults(endpoints: &mut Struct) {

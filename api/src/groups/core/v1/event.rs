@@ -30,10 +30,7 @@ const FIELDS: [SelectableField; 11] = [
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "events",
-    singular: "event",
-    kind: "Event",
     short_names: &["ev"],
-    ty: &types::CORE_V1_EVENT,
     selectable: &FIELDS,
     field_paths: &field_paths(&FIELDS),
     columns: &[
@@ -54,7 +51,7 @@ pub static KIND: Kind = Kind {
     // Kubernetes asks for no more than that the name fits into a path; the newer form is stricter.
     name_rule: names::path_segment,
     check: |event, errors| check_as(event, "reportingComponent", errors),
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::CORE_V1_EVENT)
 };
 
 pub(crate) fn row(object: &Object, now: Timestamp) -> Row {

@@ -26,17 +26,14 @@ const CLAIM: &str = "PersistentVolumeClaim";
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "limitranges",
-    singular: "limitrange",
-    kind: "LimitRange",
     short_names: &["limits"],
-    ty: &types::CORE_V1_LIMIT_RANGE,
     columns: &[name_column(), column("Created At", "When the server created the object, by the server's clock.")],
     row,
     names_nameless: true,
     create_on_update: true,
     defaults,
     check,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::CORE_V1_LIMIT_RANGE)
 };
 
 fn row(limits: &Object, _: Timestamp) -> Row {

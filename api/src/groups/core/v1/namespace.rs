@@ -22,8 +22,6 @@ const FIELDS: [SelectableField; 1] = [SelectableField::text("status.phase")];
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "namespaces",
-    singular: "namespace",
-    kind: "Namespace",
     short_names: &["ns"],
     scope: Scope::Cluster,
     verbs: VERBS_WITHOUT_DELETECOLLECTION,
@@ -32,7 +30,6 @@ pub static KIND: Kind = Kind {
         Subresource::status("Namespace"),
     ],
     parts: &[Part { name: "finalize", prepare: prepare_for_finalize, check: |_, _, _| {} }],
-    ty: &types::CORE_V1_NAMESPACE,
     selectable: &FIELDS,
     field_paths: &field_paths(&FIELDS),
     columns: &[name_column(), column("Status", "Whether the namespace is Active or Terminating."), age_column()],
@@ -45,7 +42,7 @@ pub static KIND: Kind = Kind {
     check_status_update,
     on_delete,
     held: |namespace| !Namespace::of(namespace).spec().finalizers().is_empty(),
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::CORE_V1_NAMESPACE)
 };
 
 fn row(namespace: &Object, now: Timestamp) -> Row {

@@ -35,15 +35,12 @@ const FIELDS: [SelectableField; 1] = [SelectableField::bool("spec.unschedulable"
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "nodes",
-    singular: "node",
-    kind: "Node",
     short_names: &["no"],
     scope: Scope::Cluster,
     subresources: &[
         Subresource { name: "proxy", group: "", version: "", kind: "NodeProxyOptions", verbs: PROXY_VERBS },
         Subresource::status("Node"),
     ],
-    ty: &types::CORE_V1_NODE,
     selectable: &FIELDS,
     field_paths: &field_paths(&FIELDS),
     columns: &[
@@ -66,7 +63,7 @@ pub static KIND: Kind = Kind {
     check_update,
     check_status_update: |new, old, errors| check_ratcheted(new, old, check, errors),
     warnings,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::CORE_V1_NODE)
 };
 
 fn warnings(node: &Object, warnings: &mut Warnings) {

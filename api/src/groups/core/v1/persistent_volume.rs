@@ -32,12 +32,9 @@ const WITHOUT_MOUNT_OPTIONS: [&str; 9] =
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "persistentvolumes",
-    singular: "persistentvolume",
-    kind: "PersistentVolume",
     short_names: &["pv"],
     scope: Scope::Cluster,
     subresources: &[Subresource::status("PersistentVolume")],
-    ty: &types::CORE_V1_PERSISTENT_VOLUME,
     returns_deleted: true,
     columns: &[
         name_column(),
@@ -59,7 +56,7 @@ pub static KIND: Kind = Kind {
     check,
     check_update,
     warnings,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::CORE_V1_PERSISTENT_VOLUME)
 };
 
 fn defaults(volume: &mut Struct) {

@@ -39,11 +39,8 @@ const RESIZING: [&str; 5] = [
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "persistentvolumeclaims",
-    singular: "persistentvolumeclaim",
-    kind: "PersistentVolumeClaim",
     short_names: &["pvc"],
     subresources: &[Subresource::status("PersistentVolumeClaim")],
-    ty: &types::CORE_V1_PERSISTENT_VOLUME_CLAIM,
     returns_deleted: true,
     columns: &[
         name_column(),
@@ -76,7 +73,7 @@ pub static KIND: Kind = Kind {
     check_update,
     check_status_update,
     warnings,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::CORE_V1_PERSISTENT_VOLUME_CLAIM)
 };
 
 fn warnings(claim: &Object, warnings: &mut Warnings) {

@@ -46,8 +46,6 @@ const FIELDS: [SelectableField; 10] = [
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "pods",
-    singular: "pod",
-    kind: "Pod",
     short_names: &["po"],
     categories: &["all"],
     subresources: &[
@@ -70,7 +68,6 @@ pub static KIND: Kind = Kind {
         },
         Part { name: "resize", prepare: resize::prepare, check: resize::check },
     ],
-    ty: &types::CORE_V1_POD,
     selectable: &FIELDS,
     field_paths: &field_paths(&FIELDS),
     columns: &[
@@ -101,7 +98,7 @@ pub static KIND: Kind = Kind {
     grace: Some(grace),
     host_names: "the Pod's hostname",
     warnings: |pod, warnings| pod_spec::warnings(PodTemplateSpec::like(pod), &Path::Root, warnings),
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::CORE_V1_POD)
 };
 
 const fn connection(name: &'static str, kind: &'static str, verbs: &'static [&'static str]) -> Subresource {

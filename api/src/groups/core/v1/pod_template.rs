@@ -32,9 +32,6 @@ const TOLERATIONS: &str = "scheduler.alpha.kubernetes.io/tolerations";
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "podtemplates",
-    singular: "podtemplate",
-    kind: "PodTemplate",
-    ty: &types::CORE_V1_POD_TEMPLATE,
     returns_deleted: true,
     columns: &[
         name_column(),
@@ -49,7 +46,7 @@ pub static KIND: Kind = Kind {
     warnings: |object, warnings| {
         template_warnings(PodTemplate::of(object).template(), &Path::Root.field("template"), warnings)
     },
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::CORE_V1_POD_TEMPLATE)
 };
 
 fn row(object: &Object, _: Timestamp) -> Row {

@@ -20,12 +20,9 @@ const FIELDS: [SelectableField; 1] = [SelectableField { absent: "0", ..Selectabl
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "replicationcontrollers",
-    singular: "replicationcontroller",
-    kind: "ReplicationController",
     short_names: &["rc"],
     categories: &["all"],
     subresources: &[Subresource::SCALE, Subresource::status("ReplicationController")],
-    ty: &types::CORE_V1_REPLICATION_CONTROLLER,
     selectable: &FIELDS,
     field_paths: &field_paths(&FIELDS),
     columns: &[
@@ -47,7 +44,7 @@ pub static KIND: Kind = Kind {
     check_status_update,
     host_names: pod_template::HOST_NAMES,
     warnings: pod_template::warnings,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::CORE_V1_REPLICATION_CONTROLLER)
 };
 
 fn defaults(controller: &mut Struct) {

@@ -25,11 +25,8 @@ const CONTRARY: [[&str; 2]; 2] = [["BestEffort", "NotBestEffort"], ["Terminating
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "resourcequotas",
-    singular: "resourcequota",
-    kind: "ResourceQuota",
     short_names: &["quota"],
     subresources: &[Subresource::status("ResourceQuota")],
-    ty: &types::CORE_V1_RESOURCE_QUOTA,
     returns_deleted: true,
     columns: &[
         name_column(),
@@ -42,7 +39,7 @@ pub static KIND: Kind = Kind {
     check_update,
     check_status_update,
     warnings,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::CORE_V1_RESOURCE_QUOTA)
 };
 
 /// Requests never exceed limits, so a quota on requests above that on limits is probably a mistake.

@@ -40,9 +40,6 @@ const FIELDS: [SelectableField; 1] = [SelectableField::text("type")];
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "secrets",
-    singular: "secret",
-    kind: "Secret",
-    ty: &types::CORE_V1_SECRET,
     selectable: &FIELDS,
     field_paths: &field_paths(&FIELDS),
     columns: &[
@@ -56,7 +53,7 @@ pub static KIND: Kind = Kind {
     check,
     check_update,
     warnings,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::CORE_V1_SECRET)
 };
 
 /// `stringData` is data that the client did not want to encode; it wins and is never stored.

@@ -30,15 +30,12 @@ const FIELDS: [SelectableField; 2] = [SelectableField::text("spec.clusterIP"), S
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "services",
-    singular: "service",
-    kind: "Service",
     short_names: &["svc"],
     categories: &["all"],
     subresources: &[
         Subresource { name: "proxy", group: "", version: "", kind: "ServiceProxyOptions", verbs: PROXY_VERBS },
         Subresource::status("Service"),
     ],
-    ty: &types::CORE_V1_SERVICE,
     selectable: &FIELDS,
     field_paths: &field_paths(&FIELDS),
     columns: &[
@@ -62,7 +59,7 @@ pub static KIND: Kind = Kind {
     check_update: check::update,
     check_status_update: check::status,
     warnings: warnings::warnings,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::CORE_V1_SERVICE)
 };
 
 fn defaults(service: &mut Struct) {

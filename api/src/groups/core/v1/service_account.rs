@@ -18,8 +18,6 @@ const OLD_LIMIT: (&str, &str) = (
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "serviceaccounts",
-    singular: "serviceaccount",
-    kind: "ServiceAccount",
     short_names: &["sa"],
     subresources: &[Subresource {
         name: "token",
@@ -28,14 +26,13 @@ pub static KIND: Kind = Kind {
         kind: "TokenRequest",
         verbs: &["create"],
     }],
-    ty: &types::CORE_V1_SERVICE_ACCOUNT,
     returns_deleted: true,
     on_create: keep_only_secret_names,
     on_update: |new, _| keep_only_secret_names(new),
     warnings: |account, warnings| {
         warnings.annotations(account.annotations(), &[OLD_LIMIT], &Path::METADATA);
     },
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::CORE_V1_SERVICE_ACCOUNT)
 };
 
 /// A reference to a Secret is only a name. Anything else, such as a namespace, would mislead.

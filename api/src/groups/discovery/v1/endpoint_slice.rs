@@ -30,9 +30,6 @@ const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
 pub static KIND: Kind = Kind {
     group: "discovery.k8s.io",
     plural: "endpointslices",
-    singular: "endpointslice",
-    kind: "EndpointSlice",
-    ty: &types::DISCOVERY_V1_ENDPOINT_SLICE,
     columns: &[
         name_column(),
         column("AddressType", "The address type."),
@@ -55,7 +52,7 @@ pub static KIND: Kind = Kind {
         immutable::check_text(new, old, &Path::Root.field("addressType"), errors);
     },
     warnings,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::DISCOVERY_V1_ENDPOINT_SLICE)
 };
 
 fn warnings(slice: &Object, warnings: &mut Warnings) {

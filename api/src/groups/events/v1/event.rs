@@ -62,12 +62,9 @@ const FIXED: [&str; 12] = [
 pub static KIND: Kind = Kind {
     group: "events.k8s.io",
     plural: "events",
-    singular: "event",
-    kind: "Event",
     short_names: &["ev"],
     stored_as: Some(&core_event::KIND),
     conversion: Some(Conversion { to_stored, from_stored }),
-    ty: &types::EVENTS_V1_EVENT,
     selectable: &FIELDS,
     field_paths: &field_paths(&FIELDS),
     columns: core_event::KIND.columns,
@@ -77,7 +74,7 @@ pub static KIND: Kind = Kind {
     check: |event, errors| core_event::check_as(&stored(event), "reportingController", errors),
     check_create,
     check_update,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::EVENTS_V1_EVENT)
 };
 
 /// Moves all fields into the other shape. The series has the same fields in both.

@@ -27,11 +27,8 @@ const METHODS: [&str; 2] = ["ByNamespace", "ByUser"];
 pub static KIND: Kind = Kind {
     group: "flowcontrol.apiserver.k8s.io",
     plural: "flowschemas",
-    singular: "flowschema",
-    kind: "FlowSchema",
     scope: Scope::Cluster,
     subresources: &[Subresource::status("FlowSchema")],
-    ty: &types::FLOWCONTROL_V1_FLOW_SCHEMA,
     columns: &[
         name_column(),
         column("PriorityLevel", "The priority level of the requests."),
@@ -50,7 +47,7 @@ pub static KIND: Kind = Kind {
     },
     check,
     check_status_update: |new, _, errors| conditions::check(new, errors),
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::FLOWCONTROL_V1_FLOW_SCHEMA)
 };
 
 fn row(schema: &Object, now: Timestamp) -> Row {

@@ -26,11 +26,8 @@ const HASH_BITS_MAX: u32 = 60;
 pub static KIND: Kind = Kind {
     group: "flowcontrol.apiserver.k8s.io",
     plural: "prioritylevelconfigurations",
-    singular: "prioritylevelconfiguration",
-    kind: "PriorityLevelConfiguration",
     scope: Scope::Cluster,
     subresources: &[Subresource::status("PriorityLevelConfiguration")],
-    ty: &types::FLOWCONTROL_V1_PRIORITY_LEVEL_CONFIGURATION,
     columns: &[
         name_column(),
         column("Type", "Whether the level is limited."),
@@ -45,7 +42,7 @@ pub static KIND: Kind = Kind {
     defaults,
     check,
     check_status_update: |new, _, errors| conditions::check(new, errors),
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::FLOWCONTROL_V1_PRIORITY_LEVEL_CONFIGURATION)
 };
 
 fn defaults(level: &mut Struct) {

@@ -26,11 +26,8 @@ const SHOWN_MAX: usize = 3;
 pub static KIND: Kind = Kind {
     group: "networking.k8s.io",
     plural: "ingresses",
-    singular: "ingress",
-    kind: "Ingress",
     short_names: &["ing"],
     subresources: &[Subresource::status("Ingress")],
-    ty: &types::NETWORKING_V1_INGRESS,
     columns: &[
         name_column(),
         column("Class", "The ingress class."),
@@ -45,7 +42,7 @@ pub static KIND: Kind = Kind {
     check_create,
     check_status_update,
     warnings,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::NETWORKING_V1_INGRESS)
 };
 
 fn warnings(ingress: &Object, warnings: &mut Warnings) {

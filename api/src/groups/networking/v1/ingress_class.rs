@@ -25,10 +25,7 @@ const CONTROLLER_MAX: usize = 250;
 pub static KIND: Kind = Kind {
     group: "networking.k8s.io",
     plural: "ingressclasses",
-    singular: "ingressclass",
-    kind: "IngressClass",
     scope: Scope::Cluster,
-    ty: &types::NETWORKING_V1_INGRESS_CLASS,
     columns: &[
         name_column(),
         column("Controller", "The controller that implements the class."),
@@ -44,7 +41,7 @@ pub static KIND: Kind = Kind {
         let [new, old] = [new, old].map(|class| IngressClass::of(class).spec().controller());
         immutable::check_text(new, old, &path.field("controller"), errors);
     },
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::NETWORKING_V1_INGRESS_CLASS)
 };
 
 fn defaults(class: &mut Struct) {

@@ -19,11 +19,8 @@ use crate::table::{Row, column, name_column};
 pub static KIND: Kind = Kind {
     group: "networking.k8s.io",
     plural: "ipaddresses",
-    singular: "ipaddress",
-    kind: "IPAddress",
     short_names: &["ip"],
     scope: Scope::Cluster,
-    ty: &types::NETWORKING_V1_IP_ADDRESS,
     columns: &[name_column(), column("ParentRef", "The object that has the address.")],
     row,
     name_rule: canonical_address,
@@ -34,7 +31,7 @@ pub static KIND: Kind = Kind {
             errors.invalid(&path.field("parentRef"), shown_in_full(parent.as_node()), "field is immutable");
         }
     },
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::NETWORKING_V1_IP_ADDRESS)
 };
 
 /// What is wrong with an address that may be written in one way only.

@@ -25,17 +25,14 @@ const TYPES: [&str; 2] = ["Ingress", "Egress"];
 pub static KIND: Kind = Kind {
     group: "networking.k8s.io",
     plural: "networkpolicies",
-    singular: "networkpolicy",
-    kind: "NetworkPolicy",
     short_names: &["netpol"],
-    ty: &types::NETWORKING_V1_NETWORK_POLICY,
     columns: &[name_column(), column("Pod-Selector", "Labels of the pods the policy is for."), age_column()],
     row,
     generation: Generation::Spec,
     defaults,
     check,
     warnings,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::NETWORKING_V1_NETWORK_POLICY)
 };
 
 fn warnings(policy: &Object, warnings: &mut Warnings) {

@@ -17,16 +17,13 @@ use crate::table::{Row, age_column, column, name_column};
 pub static KIND: Kind = Kind {
     group: "networking.k8s.io",
     plural: "servicecidrs",
-    singular: "servicecidr",
-    kind: "ServiceCIDR",
     scope: Scope::Cluster,
     subresources: &[Subresource::status("ServiceCIDR")],
-    ty: &types::NETWORKING_V1_SERVICE_CIDR,
     columns: &[name_column(), column("CIDRs", "The ranges, at most one of each family."), age_column()],
     row,
     check_create: check,
     check_update,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::NETWORKING_V1_SERVICE_CIDR)
 };
 
 fn cidrs(range: &Object) -> List<'_, &str> {

@@ -18,10 +18,7 @@ use crate::table::{Row, age_column, column, name_column};
 pub static KIND: Kind = Kind {
     group: "node.k8s.io",
     plural: "runtimeclasses",
-    singular: "runtimeclass",
-    kind: "RuntimeClass",
     scope: Scope::Cluster,
-    ty: &types::NODE_V1_RUNTIME_CLASS,
     columns: &[name_column(), column("Handler", "The runtime handler."), age_column()],
     row,
     create_on_update: true,
@@ -35,7 +32,7 @@ pub static KIND: Kind = Kind {
         let labels = RuntimeClass::of(class).scheduling().node_selector().as_map();
         warnings.node_labels(labels, &Path::Root.field("scheduling").field("nodeSelector"));
     },
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::NODE_V1_RUNTIME_CLASS)
 };
 
 fn row(class: &Object, now: Timestamp) -> Row {

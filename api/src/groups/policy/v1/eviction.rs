@@ -8,9 +8,6 @@ use crate::strategy::{Kind, Scope};
 pub static KIND: Kind = Kind {
     group: "policy",
     plural: "evictions",
-    singular: "eviction",
-    kind: "Eviction",
     scope: Scope::Namespaced,
-    ty: &types::POLICY_V1_EVICTION,
-    ..Kind::QUESTION
+    ..Kind::QUESTION.for_type(&types::POLICY_V1_EVICTION)
 };

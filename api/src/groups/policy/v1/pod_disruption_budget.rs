@@ -21,11 +21,8 @@ use crate::table::{Cell, Row, age_column, column, integer, name_column};
 pub static KIND: Kind = Kind {
     group: "policy",
     plural: "poddisruptionbudgets",
-    singular: "poddisruptionbudget",
-    kind: "PodDisruptionBudget",
     short_names: &["pdb"],
     subresources: &[Subresource::status("PodDisruptionBudget")],
-    ty: &types::POLICY_V1_POD_DISRUPTION_BUDGET,
     columns: &[
         name_column(),
         column("Min Available", "Pods that must stay available, as a number or a percentage."),
@@ -40,7 +37,7 @@ pub static KIND: Kind = Kind {
     unconditional_update: false,
     check,
     check_status_update,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::POLICY_V1_POD_DISRUPTION_BUDGET)
 };
 
 fn row(budget: &Object, now: Timestamp) -> Row {

@@ -13,10 +13,7 @@ use crate::strategy::{Kind, Scope};
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "clusterroles",
-    singular: "clusterrole",
-    kind: "ClusterRole",
     scope: Scope::Cluster,
-    ty: &types::RBAC_V1_CLUSTER_ROLE,
     columns: rules::ROLE_COLUMNS,
     row: rules::role_row,
     check: |role, errors| {
@@ -36,5 +33,5 @@ pub static KIND: Kind = Kind {
             }
         }
     },
-    ..rules::BASE
+    ..rules::BASE.for_type(&types::RBAC_V1_CLUSTER_ROLE)
 };

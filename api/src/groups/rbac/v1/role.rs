@@ -8,11 +8,8 @@ use crate::strategy::Kind;
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "roles",
-    singular: "role",
-    kind: "Role",
-    ty: &types::RBAC_V1_ROLE,
     columns: rules::ROLE_COLUMNS,
     row: rules::role_row,
     check: |role, errors| rules::check_rules(role, Reach::Namespace, errors),
-    ..rules::BASE
+    ..rules::BASE.for_type(&types::RBAC_V1_ROLE)
 };

@@ -8,13 +8,10 @@ use crate::strategy::Kind;
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "rolebindings",
-    singular: "rolebinding",
-    kind: "RoleBinding",
-    ty: &types::RBAC_V1_ROLE_BINDING,
     columns: rules::BINDING_COLUMNS,
     row: rules::binding_row,
     defaults: rules::binding_defaults,
     check: |binding, errors| rules::check_binding(binding, &["Role", "ClusterRole"], errors),
     check_update: rules::check_binding_update,
-    ..rules::BASE
+    ..rules::BASE.for_type(&types::RBAC_V1_ROLE_BINDING)
 };

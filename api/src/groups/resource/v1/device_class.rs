@@ -15,13 +15,10 @@ use crate::strategy::{Generation, Kind, Scope};
 pub static KIND: Kind = Kind {
     group: "resource.k8s.io",
     plural: "deviceclasses",
-    singular: "deviceclass",
-    kind: "DeviceClass",
     scope: Scope::Cluster,
-    ty: &types::RESOURCE_V1_DEVICE_CLASS,
     generation: Generation::Spec,
     check,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::RESOURCE_V1_DEVICE_CLASS)
 };
 
 fn check(class: &Object, errors: &mut Errors) {

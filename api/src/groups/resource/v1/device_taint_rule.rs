@@ -19,15 +19,12 @@ const CONDITIONS_MAX: usize = 8;
 pub static KIND: Kind = Kind {
     group: "resource.k8s.io",
     plural: "devicetaintrules",
-    singular: "devicetaintrule",
-    kind: "DeviceTaintRule",
     scope: Scope::Cluster,
     subresources: &[Subresource::status("DeviceTaintRule")],
-    ty: &types::RESOURCE_V1_DEVICE_TAINT_RULE,
     generation: Generation::Spec,
     check,
     check_status_update: |new, old, errors| check_ratcheted(new, old, check_status, errors),
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::RESOURCE_V1_DEVICE_TAINT_RULE)
 };
 
 fn check(rule: &Object, errors: &mut Errors) {

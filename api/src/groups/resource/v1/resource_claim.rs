@@ -23,10 +23,7 @@ const CONSUMERS_MAX: usize = 256;
 pub static KIND: Kind = Kind {
     group: "resource.k8s.io",
     plural: "resourceclaims",
-    singular: "resourceclaim",
-    kind: "ResourceClaim",
     subresources: &[Subresource::status("ResourceClaim")],
-    ty: &types::RESOURCE_V1_RESOURCE_CLAIM,
     columns: &[name_column(), column("State", "Whether devices are allocated and reserved."), age_column()],
     row,
     defaults: |claim| device_claim::defaults(&mut ResourceClaim::edit(claim).spec()),
@@ -34,7 +31,7 @@ pub static KIND: Kind = Kind {
     check_update: immutable::check_spec,
     on_status_update: allocation::drop_released,
     check_status_update,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::RESOURCE_V1_RESOURCE_CLAIM)
 };
 
 fn consumers(claim: &Object) -> List<'_, ResourceClaimConsumerReference<'_>> {

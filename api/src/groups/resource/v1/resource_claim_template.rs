@@ -16,13 +16,10 @@ use crate::strategy::Kind;
 pub static KIND: Kind = Kind {
     group: "resource.k8s.io",
     plural: "resourceclaimtemplates",
-    singular: "resourceclaimtemplate",
-    kind: "ResourceClaimTemplate",
-    ty: &types::RESOURCE_V1_RESOURCE_CLAIM_TEMPLATE,
     defaults: |template| device_claim::defaults(&mut ResourceClaimTemplate::edit(template).spec().spec()),
     check_create,
     check_update: immutable::check_spec,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::RESOURCE_V1_RESOURCE_CLAIM_TEMPLATE)
 };
 
 fn check_create(template: &Object, errors: &mut Errors) {

@@ -33,10 +33,7 @@ const FIELDS: [SelectableField; 3] = [
 pub static KIND: Kind = Kind {
     group: "resource.k8s.io",
     plural: "resourceslices",
-    singular: "resourceslice",
-    kind: "ResourceSlice",
     scope: Scope::Cluster,
-    ty: &types::RESOURCE_V1_RESOURCE_SLICE,
     selectable: &FIELDS,
     field_paths: &field_paths(&FIELDS),
     columns: &[
@@ -50,7 +47,7 @@ pub static KIND: Kind = Kind {
     generation: Generation::Spec,
     check,
     check_update,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::RESOURCE_V1_RESOURCE_SLICE)
 };
 
 fn row(slice: &Object, now: Timestamp) -> Row {

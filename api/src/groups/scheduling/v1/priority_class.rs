@@ -25,11 +25,8 @@ pub const SYSTEM: [(&str, i64); 2] =
 pub static KIND: Kind = Kind {
     group: "scheduling.k8s.io",
     plural: "priorityclasses",
-    singular: "priorityclass",
-    kind: "PriorityClass",
     short_names: &["pc"],
     scope: Scope::Cluster,
-    ty: &types::SCHEDULING_V1_PRIORITY_CLASS,
     columns: &[
         name_column(),
         integer("Value", "The priority of pods of the class."),
@@ -48,7 +45,7 @@ pub static KIND: Kind = Kind {
     },
     check,
     check_update,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::SCHEDULING_V1_PRIORITY_CLASS)
 };
 
 fn row(object: &Object, now: Timestamp) -> Row {

@@ -21,10 +21,7 @@ pub static KIND: Kind = Kind {
     group: "scheduling.k8s.io",
     version: "v1beta1",
     plural: "podgroups",
-    singular: "podgroup",
-    kind: "PodGroup",
     subresources: &[Subresource::status("PodGroup")],
-    ty: &types::SCHEDULING_V1BETA1_POD_GROUP,
     generation: Generation::Spec,
     served_by_default: false,
     defaults: |group: &mut Struct| {
@@ -34,7 +31,7 @@ pub static KIND: Kind = Kind {
     },
     check,
     check_update,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::SCHEDULING_V1BETA1_POD_GROUP)
 };
 
 fn check(group: &Object, errors: &mut Errors) {

@@ -25,14 +25,11 @@ pub static KIND: Kind = Kind {
     group: "scheduling.k8s.io",
     version: "v1beta1",
     plural: "workloads",
-    singular: "workload",
-    kind: "Workload",
-    ty: &types::SCHEDULING_V1BETA1_WORKLOAD,
     generation: Generation::Spec,
     served_by_default: false,
     check,
     check_update,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::SCHEDULING_V1BETA1_WORKLOAD)
 };
 
 fn check(workload: &Object, errors: &mut Errors) {

@@ -25,10 +25,7 @@ const UPDATE_PERIOD_MIN: i64 = 10;
 pub static KIND: Kind = Kind {
     group: "storage.k8s.io",
     plural: "csidrivers",
-    singular: "csidriver",
-    kind: "CSIDriver",
     scope: Scope::Cluster,
-    ty: &types::STORAGE_V1_CSI_DRIVER,
     returns_deleted: true,
     columns: &[
         name_column(),
@@ -55,7 +52,7 @@ pub static KIND: Kind = Kind {
         check_immutable(new.volume_lifecycle_modes().as_node(), old.volume_lifecycle_modes().as_node(), &path, errors);
     },
     warnings,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::STORAGE_V1_CSI_DRIVER)
 };
 
 fn warnings(driver: &Object, warnings: &mut Warnings) {

@@ -21,10 +21,7 @@ const NODE_ID_MAX: usize = 256;
 pub static KIND: Kind = Kind {
     group: "storage.k8s.io",
     plural: "csinodes",
-    singular: "csinode",
-    kind: "CSINode",
     scope: Scope::Cluster,
-    ty: &types::STORAGE_V1_CSI_NODE,
     returns_deleted: true,
     columns: &[name_column(), integer("Drivers", "How many drivers run on the node."), age_column()],
     row,
@@ -34,7 +31,7 @@ pub static KIND: Kind = Kind {
     on_update: |node, _| CSINode::edit(node).status().unset(),
     check,
     check_update,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::STORAGE_V1_CSI_NODE)
 };
 
 fn drivers(node: &Object) -> List<'_, CSINodeDriver<'_>> {

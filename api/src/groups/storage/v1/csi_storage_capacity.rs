@@ -19,9 +19,6 @@ use crate::table::{Row, column, name_column};
 pub static KIND: Kind = Kind {
     group: "storage.k8s.io",
     plural: "csistoragecapacities",
-    singular: "csistoragecapacity",
-    kind: "CSIStorageCapacity",
-    ty: &types::STORAGE_V1_CSI_STORAGE_CAPACITY,
     columns: &[
         name_column(),
         column("StorageClassName", "The storage class."),
@@ -44,7 +41,7 @@ pub static KIND: Kind = Kind {
         let labels = CSIStorageCapacity::of(capacity).node_topology().match_labels().as_map();
         warnings.node_labels(labels, &path.field("matchLabels"));
     },
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::STORAGE_V1_CSI_STORAGE_CAPACITY)
 };
 
 fn row(capacity: &Object, _: Timestamp) -> Row {

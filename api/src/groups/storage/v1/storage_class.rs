@@ -19,11 +19,8 @@ use crate::warnings::Warnings;
 pub static KIND: Kind = Kind {
     group: "storage.k8s.io",
     plural: "storageclasses",
-    singular: "storageclass",
-    kind: "StorageClass",
     short_names: &["sc"],
     scope: Scope::Cluster,
-    ty: &types::STORAGE_V1_STORAGE_CLASS,
     returns_deleted: true,
     columns: &[
         name_column(),
@@ -42,7 +39,7 @@ pub static KIND: Kind = Kind {
     check,
     check_update,
     warnings,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::STORAGE_V1_STORAGE_CLASS)
 };
 
 fn warnings(class: &Object, warnings: &mut Warnings) {

@@ -21,11 +21,8 @@ const METADATA_MAX: usize = 256 * 1024;
 pub static KIND: Kind = Kind {
     group: "storage.k8s.io",
     plural: "volumeattachments",
-    singular: "volumeattachment",
-    kind: "VolumeAttachment",
     scope: Scope::Cluster,
     subresources: &[Subresource::status("VolumeAttachment")],
-    ty: &types::STORAGE_V1_VOLUME_ATTACHMENT,
     returns_deleted: true,
     columns: &[
         name_column(),
@@ -45,7 +42,7 @@ pub static KIND: Kind = Kind {
         }
     },
     check_status_update: |new, old, errors| check_ratcheted(new, old, check_status, errors),
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::STORAGE_V1_VOLUME_ATTACHMENT)
 };
 
 fn row(attachment: &Object, now: Timestamp) -> Row {

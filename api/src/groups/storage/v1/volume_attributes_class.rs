@@ -17,17 +17,14 @@ use crate::table::{Row, age_column, column, name_column};
 pub static KIND: Kind = Kind {
     group: "storage.k8s.io",
     plural: "volumeattributesclasses",
-    singular: "volumeattributesclass",
-    kind: "VolumeAttributesClass",
     short_names: &["vac"],
     scope: Scope::Cluster,
-    ty: &types::STORAGE_V1_VOLUME_ATTRIBUTES_CLASS,
     returns_deleted: true,
     columns: &[name_column(), column("DriverName", "The driver that the attributes apply to."), age_column()],
     row,
     check,
     check_update,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::STORAGE_V1_VOLUME_ATTRIBUTES_CLASS)
 };
 
 fn row(class: &Object, now: Timestamp) -> Row {

@@ -19,17 +19,14 @@ const ENDS: [&str; 2] = ["Succeeded", "Failed"];
 pub static KIND: Kind = Kind {
     group: "storagemigration.k8s.io",
     plural: "storageversionmigrations",
-    singular: "storageversionmigration",
-    kind: "StorageVersionMigration",
     scope: Scope::Cluster,
     subresources: &[Subresource::status("StorageVersionMigration")],
-    ty: &types::STORAGEMIGRATION_V1_STORAGE_VERSION_MIGRATION,
     columns: &[name_column(), column("Resource", "The resource to migrate."), column("Status", "How far it has come.")],
     row,
     check,
     check_update: immutable::check_spec,
     check_status_update,
-    ..Kind::BASE
+    ..Kind::BASE.for_type(&types::STORAGEMIGRATION_V1_STORAGE_VERSION_MIGRATION)
 };
 
 fn row(migration: &Object, _now: jiff::Timestamp) -> Row {

@@ -15,6 +15,7 @@ use apimachinery::{
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 
 use crate::groups::certificates::v1::pem;
+use crate::strategy::Kind;
 
 /// Names that somebody else in the group has.
 struct Taken<'a> {
@@ -26,11 +27,12 @@ struct Taken<'a> {
 pub fn settle<'a>(
     definition: &Object,
     others: impl Iterator<Item = &'a Object>,
-    built_in: impl Iterator<Item = &'static crate::strategy::Kind>,
+    built_in: impl Iterator<Item = &'static Kind>,
     now: &str,
 ) -> Object {
     let mut settled = definition.clone();
-    let taken = taken(definition, others, built_in);
+    let built_in: Vec<_> = built_in.map(|kind| (kind, kind.singular())).collect();
+    let taken = taken(definition, others, &built_in);
     let mut conflict: Option<(&str, String)> = None;
     let wanted = CustomResourceDefinition::of(definition).spec().names();
     let mine = CustomResourceDefinition::of(definition).status().accepted_names();
@@ -97,10 +99,10 @@ fn in_use(name: &str) -> String {
     format!("\"{name}\" is already in use")
 }
 
-fn taken<'a>(
+fn taken<'a, 'o: 'a>(
     definition: &Object,
-    others: impl Iterator<Item = &'a Object>,
-    built_in: impl Iterator<Item = &'static crate::strategy::Kind>,
+    others: impl Iterator<Item = &'o Object>,
+    built_in: &'a [(&Kind, String)],
 ) -> Taken<'a> {
     let group = CustomResourceDefinition::of(definition).spec().group();
     let mut taken = Taken { resources: vec![], kinds: vec![] };
@@ -111,8 +113,8 @@ fn taken<'a>(
         taken.resources.extend(names.short_names());
         taken.kinds.extend([names.kind(), names.list_kind()]);
     }
-    for kind in built_in.filter(|kind| kind.group == group) {
-        taken.resources.extend([kind.plural, kind.singular]);
+    for (kind, singular) in built_in.iter().filter(|(kind, _)| kind.group == group) {
+        taken.resources.extend([kind.plural, singular.as_str()]);
         taken.resources.extend(kind.short_names);
         taken.kinds.push(kind.kind);
     }
