@@ -14,7 +14,9 @@ use apimachinery::{
 
 use crate::json_path::JsonPath;
 use crate::strategy::custom::{Slots, Source};
-use crate::strategy::{ALL_VERBS, Generation, Kind, READ_AND_CHANGE, ScaleFields, Scope, SelectableField, Subresource};
+use crate::strategy::{
+    ALL_VERBS, Deprecation, Generation, Kind, READ_AND_CHANGE, ScaleFields, Scope, SelectableField, Subresource,
+};
 use crate::table::{Column, age_column, name_column};
 use crate::validation_rules::Level;
 
@@ -125,6 +127,7 @@ impl Compiler {
         let has_conversion_webhook = definition.has_conversion_webhook();
         let singular = self.text(names.singular);
         let custom = Custom { slots, list_kind: self.text(names.list_kind), singular, cells, has_conversion_webhook };
+        let warning = self.text(&definition.deprecation(version));
         Box::leak(Box::new(Kind {
             group: self.text(definition.group()),
             version: self.text(version.name()),
@@ -143,7 +146,7 @@ impl Compiler {
             generation: Generation::Custom,
             unconditional_update: false,
             scale: self.scale(version),
-            deprecation: self.text(&definition.deprecation(version)),
+            deprecation: (!warning.is_empty()).then_some(Deprecation::Text(warning)),
             custom: Some(Box::leak(Box::new(custom))),
             ..Kind::BASE
         }))

@@ -5,6 +5,6 @@
 
 pub use crate::groups::kinds::{KINDS, groups, in_version, lookup, lookup_kind};
 pub use crate::strategy::{
-    ALL_VERBS, CREATE_ONLY, Conversion, FieldFilter, Generation, Kind, NameRule, PROXY_VERBS, Part, READ_AND_CHANGE,
-    ScaleFields, Scope, SelectableField, Subresource, VERBS_WITHOUT_DELETECOLLECTION, field_paths,
+    ALL_VERBS, CREATE_ONLY, Conversion, Deprecation, FieldFilter, Generation, Kind, NameRule, PROXY_VERBS, Part,
+    READ_AND_CHANGE, ScaleFields, Scope, SelectableField, Subresource, VERBS_WITHOUT_DELETECOLLECTION, field_paths,
 };

@@ -20,10 +20,12 @@ mod fields;
 mod metadata;
 mod service_account;
 mod validation;
+mod view;
 
 pub use custom::Custom;
 pub use fields::{FieldFilter, SelectableField, field_paths};
 pub(crate) use service_account::service_account;
+pub use view::Deprecation;
 
 /// Whether objects live in namespaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -191,8 +193,8 @@ pub struct Kind {
     pub orphan_by_default: bool,
     /// What a write to the object itself resets, where that is more than the status: nobody owns it.
     pub reset: &'static [&'static str],
-    /// Why the kind should no longer be used; empty if it may. Sent as a Warning with every answer.
-    pub deprecation: &'static str,
+    /// Why the kind should no longer be used.
+    pub deprecation: Option<Deprecation>,
     /// Fields that only this version had, which mean nothing any more: manifests may have them, objects do not.
     pub retired: &'static [&'static str],
     /// Whether it is served although nobody asked for it by `--runtime-config`.
@@ -232,6 +234,7 @@ pub struct Kind {
     pub custom: Option<&'static Custom>,
 }
 
+/// The form in which warnings to clients name a kind, such as `apps/v1 Deployment`.
 impl std::fmt::Debug for Kind {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}/{} {}", self.group, self.version, self.kind)
@@ -275,7 +278,7 @@ impl Kind {
         returns_deleted: false,
         orphan_by_default: false,
         reset: &[],
-        deprecation: "",
+        deprecation: None,
         retired: &[],
         served_by_default: true,
         defaults: |_| {},
@@ -303,23 +306,6 @@ impl Kind {
     /// Takes the shape and the kind's name from a type of the schema.
     pub const fn for_type(self, ty: Type) -> Self {
         Self { kind: ty.name, ty, ..self }
-    }
-
-    /// An older name of a kind, with its shape and its rules, so that old manifests apply. It has neither short names nor
-    /// categories: a command that names no group means the present one.
-    pub const fn view(
-        present: &'static Self,
-        group: &'static str,
-        version: &'static str,
-        deprecation: &'static str,
-    ) -> Self {
-        let stored_as = Some(present);
-        Self { group, version, stored_as, deprecation, short_names: &[], categories: &[], ..*present }
-    }
-
-    /// The beta of a kind that is stable by now: a view in the same group, which is not served unless it is switched on.
-    pub const fn preview(present: &'static Self, version: &'static str, deprecation: &'static str) -> Self {
-        Self { served_by_default: false, ..Self::view(present, present.group, version, deprecation) }
     }
 
     /// The resource name of one object, such as `deployment`.

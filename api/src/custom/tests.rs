@@ -96,7 +96,10 @@ fn a_definition_is_one_kind_for_each_version() {
     );
     assert_eq!((stable.list_kind().as_str(), stable.short_names), ("CronTabList", &["ct"][..]));
     assert!(stable.has_status() && stable.scale.is_some() && stable.is_selectable("spec.image"));
-    assert_eq!(beta.deprecation, "stable.example.com/v1beta1 CronTab is deprecated; use stable.example.com/v1 CronTab");
+    assert_eq!(
+        beta.deprecation_warning().unwrap(),
+        "stable.example.com/v1beta1 CronTab is deprecated; use stable.example.com/v1 CronTab"
+    );
     assert!(std::ptr::eq(beta.storage(), stable) && !beta.has_status());
 }
 

@@ -101,8 +101,8 @@ impl RequestContext {
             .ok_or_else(|| Status::not_acceptable(&REPRESENTATIONS))?;
 
         let warnings = Warnings::default();
-        if !resource.kind.deprecation.is_empty() {
-            warnings.add(resource.kind.deprecation);
+        if let Some(warning) = resource.kind.deprecation_warning() {
+            warnings.add(warning);
             Annotations::of(request.extensions()).add(|| ("k8s.io/deprecated", "true"));
         }
         Ok(Some(Self { request, server: server.clone(), resource, subresource, encoding, warnings, admitted: None }))

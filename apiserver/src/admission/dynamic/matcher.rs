@@ -89,7 +89,7 @@ fn is_alias(kind: &'static Kind, group: &str) -> bool {
 
 /// A version that Kubernetes has removed, and that is served here so that old manifests apply.
 fn is_removed(kind: &Kind) -> bool {
-    kind.custom.is_none() && kind.stored_as.is_some() && kind.served_by_default && !kind.deprecation.is_empty()
+    kind.custom.is_none() && kind.stored_as.is_some() && kind.served_by_default && kind.deprecation.is_some()
 }
 
 /// The rules and selectors of a webhook, policy or binding.

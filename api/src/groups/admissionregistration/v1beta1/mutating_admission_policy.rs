@@ -4,8 +4,4 @@ use crate::groups::admissionregistration::v1::mutating_admission_policy as prese
 use crate::strategy::Kind;
 
 /// The kind.
-pub static KIND: Kind = Kind::preview(
-    &present::KIND,
-    "v1beta1",
-    "admissionregistration.k8s.io/v1beta1 MutatingAdmissionPolicy is deprecated; use admissionregistration.k8s.io/v1 MutatingAdmissionPolicy",
-);
+pub static KIND: Kind = Kind::preview(&present::KIND, "v1beta1");

@@ -4,8 +4,4 @@ use crate::groups::admissionregistration::v1::mutating_admission_policy_binding 
 use crate::strategy::Kind;
 
 /// The kind.
-pub static KIND: Kind = Kind::preview(
-    &present::KIND,
-    "v1beta1",
-    "admissionregistration.k8s.io/v1beta1 MutatingAdmissionPolicyBinding is deprecated; use admissionregistration.k8s.io/v1 MutatingAdmissionPolicyBinding",
-);
+pub static KIND: Kind = Kind::preview(&present::KIND, "v1beta1");

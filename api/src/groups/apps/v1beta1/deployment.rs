@@ -12,12 +12,7 @@ use crate::strategy::Kind;
 pub static KIND: Kind = Kind {
     retired: &["spec.rollbackTo"],
     defaults,
-    ..Kind::view(
-        &present::KIND,
-        "apps",
-        "v1beta1",
-        "apps/v1beta1 Deployment is deprecated in v1.8+, unavailable in v1.16+ of Kubernetes; use apps/v1 Deployment",
-    )
+    ..Kind::removed(&present::KIND, "apps", "v1beta1", "v1.8", "v1.16")
 };
 
 fn defaults(deployment: &mut Struct) {

@@ -9,15 +9,7 @@ use crate::groups::apps::v1::{select_by_template, stateful_set as present};
 use crate::strategy::Kind;
 
 /// The kind.
-pub static KIND: Kind = Kind {
-    defaults,
-    ..Kind::view(
-        &present::KIND,
-        "apps",
-        "v1beta1",
-        "apps/v1beta1 StatefulSet is deprecated in v1.8+, unavailable in v1.16+ of Kubernetes; use apps/v1 StatefulSet",
-    )
-};
+pub static KIND: Kind = Kind { defaults, ..Kind::removed(&present::KIND, "apps", "v1beta1", "v1.8", "v1.16") };
 
 /// Pods were replaced only when somebody deleted them.
 fn defaults(set: &mut Struct) {

@@ -4,9 +4,4 @@ use crate::groups::apps::v1::stateful_set as present;
 use crate::strategy::Kind;
 
 /// The kind.
-pub static KIND: Kind = Kind::view(
-    &present::KIND,
-    "apps",
-    "v1beta2",
-    "apps/v1beta2 StatefulSet is deprecated in v1.9+, unavailable in v1.16+ of Kubernetes; use apps/v1 StatefulSet",
-);
+pub static KIND: Kind = Kind::removed(&present::KIND, "apps", "v1beta2", "v1.9", "v1.16");

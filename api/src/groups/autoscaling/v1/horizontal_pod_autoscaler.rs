@@ -44,7 +44,7 @@ pub static KIND: Kind = Kind {
     on_status_update: |new, old| keep(&WISH, new, old),
     // Everything is checked as it is stored, so the paths in errors are those of version 2.
     check: |autoscaler, errors| (present::KIND.check)(&KIND.to_stored(autoscaler.clone()), errors),
-    ..Kind::view(&present::KIND, "autoscaling", "v1", "")
+    ..Kind::view(&present::KIND, "autoscaling", "v1")
 };
 
 /// Makes annotations what they are in `old`: they belong to the other half of the object.

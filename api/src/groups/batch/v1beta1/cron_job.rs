@@ -4,9 +4,4 @@ use crate::groups::batch::v1::cron_job as present;
 use crate::strategy::Kind;
 
 /// The kind.
-pub static KIND: Kind = Kind::view(
-    &present::KIND,
-    "batch",
-    "v1beta1",
-    "batch/v1beta1 CronJob is deprecated in v1.21+, unavailable in v1.25+ of Kubernetes; use batch/v1 CronJob",
-);
+pub static KIND: Kind = Kind::removed(&present::KIND, "batch", "v1beta1", "v1.21", "v1.25");

@@ -4,8 +4,4 @@ use crate::groups::certificates::v1::pod_certificate_request as present;
 use crate::strategy::Kind;
 
 /// The kind.
-pub static KIND: Kind = Kind::preview(
-    &present::KIND,
-    "v1beta1",
-    "certificates.k8s.io/v1beta1 PodCertificateRequest is deprecated; use certificates.k8s.io/v1 PodCertificateRequest",
-);
+pub static KIND: Kind = Kind::preview(&present::KIND, "v1beta1");

@@ -8,7 +8,7 @@ use apimachinery::{
 };
 use jiff::Timestamp;
 
-use crate::strategy::{Kind, Scope};
+use crate::strategy::{Deprecation, Kind, Scope};
 use crate::table::{Row, column, name_column};
 
 /// The kind.
@@ -18,7 +18,7 @@ pub static KIND: Kind = Kind {
     scope: Scope::Cluster,
     verbs: &["get", "list"],
     stored: false,
-    deprecation: "v1 ComponentStatus is deprecated in v1.19+",
+    deprecation: Some(Deprecation::Text("v1 ComponentStatus is deprecated in v1.19+")),
     columns: &[
         name_column(),
         column("Status", "Whether the component is healthy."),

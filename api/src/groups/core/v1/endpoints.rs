@@ -14,7 +14,7 @@ use apimachinery::{
 use jiff::Timestamp;
 
 use crate::groups::core::v1::pod_spec::check_choice;
-use crate::strategy::Kind;
+use crate::strategy::{Deprecation, Kind};
 use crate::table::{Row, age_column, column, name_column};
 
 /// Addresses that are shown before the rest is counted.
@@ -27,7 +27,7 @@ pub static KIND: Kind = Kind {
     columns: &[name_column(), column("Endpoints", "The first addresses with their ports."), age_column()],
     row,
     create_on_update: true,
-    deprecation: "v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice",
+    deprecation: Some(Deprecation::Text("v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice")),
     defaults,
     check,
     ..Kind::BASE.for_type(&types::CORE_V1_ENDPOINTS)

@@ -12,12 +12,7 @@ use crate::strategy::Kind;
 pub static KIND: Kind = Kind {
     retired: &["spec.templateGeneration"],
     defaults,
-    ..Kind::view(
-        &present::KIND,
-        "extensions",
-        "v1beta1",
-        "extensions/v1beta1 DaemonSet is deprecated in v1.8+, unavailable in v1.16+ of Kubernetes; use apps/v1 DaemonSet",
-    )
+    ..Kind::removed(&present::KIND, "extensions", "v1beta1", "v1.8", "v1.16")
 };
 
 /// Pods were replaced only when somebody deleted them.

@@ -15,12 +15,7 @@ const UNLIMITED: i64 = i32::MAX as i64;
 pub static KIND: Kind = Kind {
     retired: &["spec.rollbackTo"],
     defaults,
-    ..Kind::view(
-        &present::KIND,
-        "extensions",
-        "v1beta1",
-        "extensions/v1beta1 Deployment is deprecated in v1.9+, unavailable in v1.16+ of Kubernetes; use apps/v1 Deployment",
-    )
+    ..Kind::removed(&present::KIND, "extensions", "v1beta1", "v1.9", "v1.16")
 };
 
 fn defaults(deployment: &mut Struct) {

@@ -24,12 +24,7 @@ pub static KIND: Kind = Kind {
     defaults,
     // Everything is checked as it is stored, so the paths in errors are those of the present version.
     check: |ingress, errors| (present::KIND.check)(&KIND.to_stored(ingress.clone()), errors),
-    ..Kind::view(
-        &present::KIND,
-        "extensions",
-        "v1beta1",
-        "extensions/v1beta1 Ingress is deprecated in v1.14+, unavailable in v1.22+ of Kubernetes; use networking.k8s.io/v1 Ingress",
-    )
+    ..Kind::removed(&present::KIND, "extensions", "v1beta1", "v1.14", "v1.22")
 };
 
 /// A path meant what whoever served it took it for.

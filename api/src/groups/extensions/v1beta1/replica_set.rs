@@ -6,15 +6,7 @@ use crate::groups::apps::v1::{replica_set as present, select_by_template};
 use crate::strategy::Kind;
 
 /// The kind.
-pub static KIND: Kind = Kind {
-    defaults,
-    ..Kind::view(
-        &present::KIND,
-        "extensions",
-        "v1beta1",
-        "extensions/v1beta1 ReplicaSet is deprecated in v1.8+, unavailable in v1.16+ of Kubernetes; use apps/v1 ReplicaSet",
-    )
-};
+pub static KIND: Kind = Kind { defaults, ..Kind::removed(&present::KIND, "extensions", "v1beta1", "v1.8", "v1.16") };
 
 fn defaults(set: &mut Struct) {
     select_by_template(set);

@@ -20,11 +20,7 @@ pub static KIND: Kind = Kind {
     defaults: |claim| requests::defaults(&mut ResourceClaim::edit(claim).spec()),
     // Everything is checked as it is stored, so the paths in errors are those of the present version.
     check_create: |claim, errors| (present::KIND.check_create)(&KIND.to_stored(claim.clone()), errors),
-    ..Kind::preview(
-        &present::KIND,
-        "v1beta1",
-        "resource.k8s.io/v1beta1 ResourceClaim is deprecated; use resource.k8s.io/v1 ResourceClaim",
-    )
+    ..Kind::preview(&present::KIND, "v1beta1")
 };
 
 fn to_stored(served: Struct) -> Struct {

@@ -20,11 +20,7 @@ pub static KIND: Kind = Kind {
     defaults: |template| requests::defaults(&mut ResourceClaimTemplate::edit(template).spec().spec()),
     // Everything is checked as it is stored, so the paths in errors are those of the present version.
     check_create: |template, errors| (present::KIND.check_create)(&KIND.to_stored(template.clone()), errors),
-    ..Kind::preview(
-        &present::KIND,
-        "v1beta1",
-        "resource.k8s.io/v1beta1 ResourceClaimTemplate is deprecated; use resource.k8s.io/v1 ResourceClaimTemplate",
-    )
+    ..Kind::preview(&present::KIND, "v1beta1")
 };
 
 fn to_stored(served: Struct) -> Struct {

@@ -19,11 +19,7 @@ pub static KIND: Kind = Kind {
     conversion: Some(Conversion { to_stored, from_stored }),
     // Everything is checked as it is stored, so the paths in errors are those of the present version.
     check: |slice, errors| (present::KIND.check)(&KIND.to_stored(slice.clone()), errors),
-    ..Kind::preview(
-        &present::KIND,
-        "v1beta1",
-        "resource.k8s.io/v1beta1 ResourceSlice is deprecated; use resource.k8s.io/v1 ResourceSlice",
-    )
+    ..Kind::preview(&present::KIND, "v1beta1")
 };
 
 fn to_stored(served: Struct) -> Struct {

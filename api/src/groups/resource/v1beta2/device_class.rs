@@ -4,8 +4,4 @@ use crate::groups::resource::v1::device_class as present;
 use crate::strategy::Kind;
 
 /// The kind.
-pub static KIND: Kind = Kind::preview(
-    &present::KIND,
-    "v1beta2",
-    "resource.k8s.io/v1beta2 DeviceClass is deprecated; use resource.k8s.io/v1 DeviceClass",
-);
+pub static KIND: Kind = Kind::preview(&present::KIND, "v1beta2");

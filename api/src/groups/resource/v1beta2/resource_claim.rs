@@ -4,8 +4,4 @@ use crate::groups::resource::v1::resource_claim as present;
 use crate::strategy::Kind;
 
 /// The kind.
-pub static KIND: Kind = Kind::preview(
-    &present::KIND,
-    "v1beta2",
-    "resource.k8s.io/v1beta2 ResourceClaim is deprecated; use resource.k8s.io/v1 ResourceClaim",
-);
+pub static KIND: Kind = Kind::preview(&present::KIND, "v1beta2");

@@ -4,8 +4,4 @@ use crate::groups::resource::v1::resource_claim_template as present;
 use crate::strategy::Kind;
 
 /// The kind.
-pub static KIND: Kind = Kind::preview(
-    &present::KIND,
-    "v1beta2",
-    "resource.k8s.io/v1beta2 ResourceClaimTemplate is deprecated; use resource.k8s.io/v1 ResourceClaimTemplate",
-);
+pub static KIND: Kind = Kind::preview(&present::KIND, "v1beta2");

@@ -4,8 +4,4 @@ use crate::groups::resource::v1::resource_slice as present;
 use crate::strategy::Kind;
 
 /// The kind.
-pub static KIND: Kind = Kind::preview(
-    &present::KIND,
-    "v1beta2",
-    "resource.k8s.io/v1beta2 ResourceSlice is deprecated; use resource.k8s.io/v1 ResourceSlice",
-);
+pub static KIND: Kind = Kind::preview(&present::KIND, "v1beta2");

@@ -4,8 +4,4 @@ use crate::groups::storage::v1::volume_attributes_class as present;
 use crate::strategy::Kind;
 
 /// The kind.
-pub static KIND: Kind = Kind::preview(
-    &present::KIND,
-    "v1beta1",
-    "storage.k8s.io/v1beta1 VolumeAttributesClass is deprecated; use storage.k8s.io/v1 VolumeAttributesClass",
-);
+pub static KIND: Kind = Kind::preview(&present::KIND, "v1beta1");

@@ -4,8 +4,4 @@ use crate::groups::storagemigration::v1::storage_version_migration as present;
 use crate::strategy::Kind;
 
 /// The kind.
-pub static KIND: Kind = Kind::preview(
-    &present::KIND,
-    "v1beta1",
-    "storagemigration.k8s.io/v1beta1 StorageVersionMigration is deprecated; use storagemigration.k8s.io/v1 StorageVersionMigration",
-);
+pub static KIND: Kind = Kind::preview(&present::KIND, "v1beta1");

@@ -223,10 +223,22 @@ fn old_manifests_keep_their_old_defaults() {
         crate::groups::kinds::KINDS.iter().filter(|kind| kind.version.contains("beta") && kind.stored_as.is_some())
     {
         assert!(
-            kind.deprecation.starts_with(&format!("{} {} is deprecated", kind.api_version(), kind.kind)),
+            kind.deprecation_warning().unwrap().starts_with(&format!(
+                "{} {} is deprecated",
+                kind.api_version(),
+                kind.kind
+            )),
             "{kind:?}"
         );
         assert_eq!((kind.short_names, kind.categories), (&[][..], &[][..]), "{kind:?}: commands mean the present kind");
         assert_eq!((kind.storage().kind, kind.storage().version), (kind.kind, "v1"));
     }
+    assert_eq!(
+        v1beta2::deployment::KIND.deprecation_warning().unwrap(),
+        "apps/v1beta2 Deployment is deprecated in v1.9+, unavailable in v1.16+ of Kubernetes; use apps/v1 Deployment"
+    );
+    assert_eq!(
+        crate::groups::resource::v1beta2::device_class::KIND.deprecation_warning().unwrap(),
+        "resource.k8s.io/v1beta2 DeviceClass is deprecated; use resource.k8s.io/v1 DeviceClass"
+    );
 }
