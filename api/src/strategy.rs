@@ -12,7 +12,7 @@ use apimachinery::{
 use jiff::Timestamp;
 
 use crate::meta;
-use crate::table::{Column, Row, age_column, name_column};
+use crate::table::{Cell, Column, Row, age_column, name_column};
 use crate::warnings::Warnings;
 
 pub(crate) mod custom;
@@ -171,8 +171,10 @@ pub struct Kind {
     pub field_paths: &'static [&'static str],
     /// Columns of the Table form.
     pub columns: &'static [Column],
-    /// One row of the Table form; as many cells as there are columns.
-    pub row: fn(&Object, Timestamp) -> Row,
+    /// The cells of an object in the Table form, without those of the columns Name, Age and Created At.
+    pub cells: fn(&Object) -> Vec<Cell>,
+    /// Makes the whole row instead, for a kind that marks its name or whose own cells depend on the time.
+    pub row: Option<fn(&Object, Timestamp) -> Row>,
     /// What `metadata.name` must look like.
     pub name_rule: NameRule,
     /// Whether an object that comes without any name is given one.
@@ -243,10 +245,6 @@ impl std::fmt::Debug for Kind {
 
 const NAME_AND_AGE: &[Column] = &[name_column(), age_column()];
 
-fn name_and_age(object: &Object, now: Timestamp) -> Row {
-    Row::of([object.name().into(), Row::age(object, now)])
-}
-
 impl Kind {
     /// A stored, namespaced kind without any rule of its own; every kind's file overrides what it has.
     pub const BASE: Self = Self {
@@ -267,7 +265,8 @@ impl Kind {
         selectable: &[],
         field_paths: &[],
         columns: NAME_AND_AGE,
-        row: name_and_age,
+        cells: |_| Vec::new(),
+        row: None,
         name_rule: names::dns1123_subdomain,
         names_nameless: false,
         generation: Generation::Untracked,
@@ -562,7 +561,11 @@ impl Kind {
 
     /// The Table row of an object.
     pub fn table_row(&self, object: &Object, now: Timestamp) -> Row {
-        let row = self.custom.map_or_else(|| (self.row)(object, now), |custom| custom.row(object, now));
+        let row = match (self.custom, self.row) {
+            (Some(custom), _) => custom.row(object, now),
+            (None, Some(row)) => row(object, now),
+            (None, None) => Row::with_metadata((self.cells)(object), self.columns, object, now),
+        };
         debug_assert_eq!(row.cells.len(), self.columns.len(), "{self:?}: one cell for each column");
         row
     }

@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use apimachinery::{object::Object, time};
+use apimachinery::{object::Object, time, view::metadata};
 use jiff::Timestamp;
 use serde::Serialize;
 
@@ -61,6 +61,10 @@ pub(crate) const IMAGES: Column = wide("Images", "Images of the containers in th
 /// A workload's selector.
 pub(crate) const SELECTOR: Column = wide("Selector", "The label selector for the pods.");
 
+/// The columns of the kinds that show their creation time instead of their age.
+pub(crate) const NAME_AND_CREATION: &[Column] =
+    &[name_column(), column("Created At", "When the server created the object, by the server's clock.")];
+
 /// One cell.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(untagged)]
@@ -107,6 +111,12 @@ impl From<i64> for Cell {
     }
 }
 
+impl From<usize> for Cell {
+    fn from(count: usize) -> Self {
+        Self::Int(i64::try_from(count).unwrap_or(i64::MAX))
+    }
+}
+
 impl From<bool> for Cell {
     fn from(value: bool) -> Self {
         Self::Bool(value)
@@ -142,9 +152,22 @@ impl Row {
         Self { cells: Vec::from(cells), conditions: Vec::new() }
     }
 
+    /// A row of a kind's own cells, with those that come from the object's metadata inserted where `columns` has them.
+    pub(crate) fn with_metadata(mut cells: Vec<Cell>, columns: &[Column], object: &Object, now: Timestamp) -> Self {
+        for (index, column) in columns.iter().enumerate() {
+            match column.name {
+                "Name" => cells.insert(index, object.name().into()),
+                "Age" => cells.insert(index, Self::age(object, now)),
+                "Created At" => cells.insert(index, metadata(object).creation_timestamp().text().into()),
+                _ => {}
+            }
+        }
+        Self { cells, conditions: Vec::new() }
+    }
+
     /// The cell of the AGE column.
     pub fn age(object: &Object, now: Timestamp) -> Cell {
-        Cell::Str(time::age(Some(apimachinery::view::metadata(object).creation_timestamp().text()), now))
+        Cell::Str(time::age(Some(metadata(object).creation_timestamp().text()), now))
     }
 }
 

@@ -11,12 +11,11 @@ use apimachinery::{
         admissionregistration::v1::{ParamRef, ValidatingAdmissionPolicyBinding},
     },
 };
-use jiff::Timestamp;
 
 use super::{match_resources, policy};
 use crate::groups::core::v1::pod_spec::check_choice;
 use crate::strategy::Kind;
-use crate::table::{Row, age_column, column, name_column};
+use crate::table::{Cell, age_column, column, name_column};
 
 /// What bindings have in common.
 pub(super) const BASE: Kind = Kind {
@@ -26,7 +25,7 @@ pub(super) const BASE: Kind = Kind {
         column("ParamRef", "The objects that the policy takes its parameters from."),
         age_column(),
     ],
-    row,
+    cells,
     defaults: |binding: &mut Struct| {
         match_resources::defaults(&mut ValidatingAdmissionPolicyBinding::edit(binding).spec().match_resources());
     },
@@ -34,7 +33,7 @@ pub(super) const BASE: Kind = Kind {
     ..policy::BASE
 };
 
-fn row(binding: &Object, now: Timestamp) -> Row {
+fn cells(binding: &Object) -> Vec<Cell> {
     let spec = ValidatingAdmissionPolicyBinding::like(binding).spec();
     let parameters = spec.param_ref().present().map_or_else(
         || "<unset>".to_owned(),
@@ -48,7 +47,7 @@ fn row(binding: &Object, now: Timestamp) -> Row {
         },
     );
     let policy = spec.policy_name();
-    Row::of([binding.name().into(), policy.into(), parameters.into(), Row::age(binding, now)])
+    vec![policy.into(), parameters.into()]
 }
 
 /// Checks the policy's name, the parameters and what is matched.

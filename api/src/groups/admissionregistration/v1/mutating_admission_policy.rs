@@ -9,7 +9,6 @@ use apimachinery::{
         admissionregistration::v1::{MutatingAdmissionPolicy, Mutation},
     },
 };
-use jiff::Timestamp;
 
 use super::{match_resources, policy};
 use crate::groups::{
@@ -17,7 +16,7 @@ use crate::groups::{
     core::v1::pod_spec::check_choice,
 };
 use crate::strategy::Kind;
-use crate::table::{Row, age_column, column, integer, name_column};
+use crate::table::{Cell, age_column, column, integer, name_column};
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -28,15 +27,14 @@ pub static KIND: Kind = Kind {
         column("ParamKind", "The kind of the policy's parameters."),
         age_column(),
     ],
-    row,
+    cells,
     defaults: policy::defaults,
     check,
     ..policy::BASE.for_type(&types::ADMISSIONREGISTRATION_V1_MUTATING_ADMISSION_POLICY)
 };
 
-fn row(object: &Object, now: Timestamp) -> Row {
-    let count = i64::try_from(MutatingAdmissionPolicy::of(object).spec().mutations().len()).unwrap_or(i64::MAX);
-    Row::of([object.name().into(), count.into(), policy::param_kind(object).into(), Row::age(object, now)])
+fn cells(object: &Object) -> Vec<Cell> {
+    vec![MutatingAdmissionPolicy::of(object).spec().mutations().len().into(), policy::param_kind(object).into()]
 }
 
 fn check(object: &Object, errors: &mut Errors) {

@@ -10,14 +10,13 @@ use apimachinery::{
         admissionregistration::v1::{AuditAnnotation, ValidatingAdmissionPolicy, Validation},
     },
 };
-use jiff::Timestamp;
 
 use super::policy;
 use crate::groups::admissionregistration::expressions::{Compiler, Usage};
 use crate::groups::conditions;
 use crate::meta::check_ratcheted;
 use crate::strategy::{Kind, Subresource};
-use crate::table::{Row, age_column, column, integer, name_column};
+use crate::table::{Cell, age_column, column, integer, name_column};
 
 const ANNOTATIONS_MAX: usize = 20;
 const ANNOTATION_EXPRESSION_MAX: usize = 5 * 1024;
@@ -33,16 +32,15 @@ pub static KIND: Kind = Kind {
         column("ParamKind", "The kind of the policy's parameters."),
         age_column(),
     ],
-    row,
+    cells,
     defaults: policy::defaults,
     check,
     check_status_update: |new, old, errors| check_ratcheted(new, old, check_status, errors),
     ..policy::BASE.for_type(&types::ADMISSIONREGISTRATION_V1_VALIDATING_ADMISSION_POLICY)
 };
 
-fn row(object: &Object, now: Timestamp) -> Row {
-    let count = i64::try_from(ValidatingAdmissionPolicy::of(object).spec().validations().len()).unwrap_or(i64::MAX);
-    Row::of([object.name().into(), count.into(), policy::param_kind(object).into(), Row::age(object, now)])
+fn cells(object: &Object) -> Vec<Cell> {
+    vec![ValidatingAdmissionPolicy::of(object).spec().validations().len().into(), policy::param_kind(object).into()]
 }
 
 fn check(object: &Object, errors: &mut Errors) {

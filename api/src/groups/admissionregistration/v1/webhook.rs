@@ -10,12 +10,11 @@ use apimachinery::{
         admissionregistration::v1::{MatchResources, MutatingWebhook, MutatingWebhookConfiguration},
     },
 };
-use jiff::Timestamp;
 
 use super::{client_config, match_resources};
 use crate::groups::admissionregistration::expressions::Compiler;
 use crate::strategy::{Generation, Kind, Scope};
-use crate::table::{Row, age_column, integer, name_column};
+use crate::table::{Cell, age_column, integer, name_column};
 
 const SIDE_EFFECTS: [&str; 2] = ["None", "NoneOnDryRun"];
 /// Versions of AdmissionReview that are spoken.
@@ -27,7 +26,7 @@ pub(super) const BASE: Kind = Kind {
     categories: &["api-extensions"],
     scope: Scope::Cluster,
     columns: &[name_column(), integer("Webhooks", "The number of webhooks."), age_column()],
-    row,
+    cells,
     generation: Generation::Body,
     unconditional_update: false,
     defaults,
@@ -41,9 +40,8 @@ fn webhooks(configuration: &Object) -> List<'_, MutatingWebhook<'_>> {
     MutatingWebhookConfiguration::like(configuration).webhooks()
 }
 
-fn row(configuration: &Object, now: Timestamp) -> Row {
-    let count = i64::try_from(webhooks(configuration).len()).unwrap_or(i64::MAX);
-    Row::of([configuration.name().into(), count.into(), Row::age(configuration, now)])
+fn cells(configuration: &Object) -> Vec<Cell> {
+    vec![webhooks(configuration).len().into()]
 }
 
 /// Sets what every webhook leaves out.

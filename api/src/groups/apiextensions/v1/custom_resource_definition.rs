@@ -11,12 +11,11 @@ use apimachinery::{
         apiextensions::v1::{CustomResourceDefinition, JSONSchemaProps},
     },
 };
-use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::meta::check_ratcheted;
 use crate::strategy::{Generation, Kind, Scope, Subresource};
-use crate::table::{Column, Row, column, name_column, wide};
+use crate::table::{Cell, Column, column, name_column, wide};
 use crate::warnings::Warnings;
 
 mod check;
@@ -43,7 +42,7 @@ pub static KIND: Kind = Kind {
         wide("ShortNames", "The short names of the resource."),
         Column { kind: "boolean", ..wide("Established", "Whether the resource is served.") },
     ],
-    row,
+    cells,
     generation: Generation::Spec,
     unconditional_update: false,
     defaults,
@@ -58,8 +57,7 @@ pub static KIND: Kind = Kind {
     ..Kind::BASE.for_type(&types::APIEXTENSIONS_V1_CUSTOM_RESOURCE_DEFINITION)
 };
 
-fn row(definition: &Object, _now: Timestamp) -> Row {
-    let metadata = CustomResourceDefinition::of(definition).metadata();
+fn cells(definition: &Object) -> Vec<Cell> {
     let spec = CustomResourceDefinition::of(definition).spec();
 
     let served = spec.versions().iter().filter(|version| version.served());
@@ -68,16 +66,14 @@ fn row(definition: &Object, _now: Timestamp) -> Row {
         .collect();
     versions.sort_unstable();
 
-    Row::of([
-        metadata.name().into(),
+    vec![
         spec.scope().into(),
         versions.join(",").into(),
-        metadata.creation_timestamp().text().into(),
         spec.group().into(),
         spec.names().kind().into(),
         spec.names().short_names().to_vec().join(",").into(),
         conditions_true(definition, "Established").into(),
-    ])
+    ]
 }
 
 fn defaults(definition: &mut Struct) {

@@ -11,10 +11,9 @@ use apimachinery::{
         apiregistration::v1::{APIService, APIServiceSpec},
     },
 };
-use jiff::Timestamp;
 
 use crate::strategy::{Kind, Scope, Subresource};
-use crate::table::{Row, age_column, column, name_column};
+use crate::table::{Cell, age_column, column, name_column};
 
 const GROUP_PRIORITY_MAX: i64 = 20000;
 const VERSION_PRIORITY_MAX: i64 = 1000;
@@ -32,7 +31,7 @@ pub static KIND: Kind = Kind {
         column("Available", "Whether the API version is available."),
         age_column(),
     ],
-    row,
+    cells,
     // What the name must be follows from the group and the version.
     name_rule: |_| Vec::new(),
     unconditional_update: false,
@@ -71,7 +70,7 @@ fn set_available(service: &mut Object) {
     });
 }
 
-fn row(service: &Object, now: Timestamp) -> Row {
+fn cells(service: &Object) -> Vec<Cell> {
     let reference = APIService::of(service).spec().service().present();
     let server = reference
         .map_or_else(|| "Local".to_owned(), |reference| format!("{}/{}", reference.namespace(), reference.name()));
@@ -84,7 +83,7 @@ fn row(service: &Object, now: Timestamp) -> Row {
             (status, reason) => format!("{status} ({reason})"),
         },
     );
-    Row::of([service.name().into(), server.into(), available.into(), Row::age(service, now)])
+    vec![server.into(), available.into()]
 }
 
 fn check(service: &Object, errors: &mut Errors) {

@@ -6,13 +6,12 @@ use apimachinery::{
     validation::{Errors, Path},
     view::{View as _, apps::v1::ControllerRevision, meta::v1::OwnerReference},
 };
-use jiff::Timestamp;
 
 use crate::groups::core::v1::pod_spec::check_not_negative;
 use crate::meta::check_immutable;
 use crate::status::Grouped;
 use crate::strategy::Kind;
-use crate::table::{Row, age_column, column, name_column};
+use crate::table::{Cell, age_column, column, name_column};
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -24,7 +23,7 @@ pub static KIND: Kind = Kind {
         column("Revision", "The number of the revision, counted from 1."),
         age_column(),
     ],
-    row,
+    cells,
     check,
     check_update: |new, old, errors| {
         let [new, old] = [new, old].map(|revision| ControllerRevision::of(revision).data().as_node());
@@ -33,7 +32,7 @@ pub static KIND: Kind = Kind {
     ..Kind::BASE.for_type(&types::APPS_V1_CONTROLLER_REVISION)
 };
 
-fn row(revision: &Object, now: Timestamp) -> Row {
+fn cells(revision: &Object) -> Vec<Cell> {
     let owners = ControllerRevision::of(revision).metadata().owner_references();
     let controller = owners.iter().find(|owner| owner.controller() == Some(true));
     let name = |owner: OwnerReference<'_>| {
@@ -43,7 +42,7 @@ fn row(revision: &Object, now: Timestamp) -> Row {
     };
     let controller = controller.map_or_else(|| "<none>".to_owned(), name);
     let number = ControllerRevision::of(revision).revision();
-    Row::of([revision.name().into(), controller.into(), number.into(), Row::age(revision, now)])
+    vec![controller.into(), number.into()]
 }
 
 fn check(revision: &Object, errors: &mut Errors) {

@@ -11,13 +11,12 @@ use apimachinery::{
         apps::v1::{DaemonSet, DaemonSetSpec, RollingUpdateDaemonSet},
     },
 };
-use jiff::Timestamp;
 
 use super::workload;
 use crate::groups::core::v1::{pod_spec::check_not_negative, pod_template};
 use crate::meta::shown_in_full;
 use crate::strategy::{Generation, Kind, Subresource};
-use crate::table::{CONTAINERS, IMAGES, Row, SELECTOR, age_column, column, integer, name_column};
+use crate::table::{CONTAINERS, Cell, IMAGES, SELECTOR, age_column, column, integer, name_column};
 
 /// Where the number of templates there have been is kept; it was a field before `apps/v1`.
 pub(crate) const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
@@ -42,7 +41,7 @@ pub static KIND: Kind = Kind {
         IMAGES,
         SELECTOR,
     ],
-    row,
+    cells,
     generation: Generation::Spec,
     defaults,
     on_create,
@@ -84,22 +83,20 @@ fn on_update(new: &mut Object, old: &Object) {
     new.set_annotation(TEMPLATE_GENERATION, &(template_generation(old) + grown).to_string());
 }
 
-fn row(set: &Object, now: Timestamp) -> Row {
+fn cells(set: &Object) -> Vec<Cell> {
     let status = DaemonSet::of(set).status();
     let [containers, images, selector] = workload::wide_cells(set);
-    Row::of([
-        set.name().into(),
+    vec![
         status.desired_number_scheduled().into(),
         status.current_number_scheduled().into(),
         status.number_ready().into(),
         status.updated_number_scheduled().into(),
         status.number_available().into(),
         pod_template::label_cell(DaemonSet::of(set).spec().template().spec().node_selector()),
-        Row::age(set, now),
         containers,
         images,
         selector,
-    ])
+    ]
 }
 
 fn check(set: &Object, errors: &mut Errors) {

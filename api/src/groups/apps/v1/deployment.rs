@@ -11,13 +11,12 @@ use apimachinery::{
         apps::v1::{Deployment, DeploymentStrategy, RollingUpdateDeployment},
     },
 };
-use jiff::Timestamp;
 
 use super::workload;
 use crate::groups::core::v1::{pod_spec::check_not_negative, pod_template};
 use crate::meta::{check_ratcheted, shown_in_full};
 use crate::strategy::{Generation, Kind, Subresource};
-use crate::table::{CONTAINERS, Cell, IMAGES, Row, SELECTOR, age_column, column, name_column};
+use crate::table::{CONTAINERS, Cell, IMAGES, SELECTOR, age_column, column, name_column};
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -36,7 +35,7 @@ pub static KIND: Kind = Kind {
         IMAGES,
         SELECTOR,
     ],
-    row,
+    cells,
     generation: Generation::SpecOrAnnotations,
     scale: Some(workload::SCALE),
     defaults,
@@ -138,17 +137,15 @@ fn check_optional_counts(deployment: &Object, errors: &mut Errors) {
     workload::check_counts(&[("collisionCount", status.collision_count().unwrap_or(0))], errors);
 }
 
-fn row(deployment: &Object, now: Timestamp) -> Row {
+fn cells(deployment: &Object) -> Vec<Cell> {
     let status = Deployment::of(deployment).status();
     let [containers, images, selector] = workload::wide_cells(deployment);
-    Row::of([
-        deployment.name().into(),
+    vec![
         Cell::Str(format!("{}/{}", status.ready_replicas(), Deployment::of(deployment).spec().replicas().unwrap_or(0))),
         status.updated_replicas().into(),
         status.available_replicas().into(),
-        Row::age(deployment, now),
         containers,
         images,
         selector,
-    ])
+    ]
 }

@@ -7,13 +7,12 @@ use apimachinery::{
     value::Struct,
     view::{View as _, apps::v1::ReplicaSet},
 };
-use jiff::Timestamp;
 
 use super::workload;
 use crate::groups::core::v1::{pod_spec::check_not_negative, pod_template};
 use crate::meta::check_ratcheted;
 use crate::strategy::{Generation, Kind, Subresource};
-use crate::table::{CONTAINERS, IMAGES, Row, SELECTOR, age_column, integer, name_column};
+use crate::table::{CONTAINERS, Cell, IMAGES, SELECTOR, age_column, integer, name_column};
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -32,7 +31,7 @@ pub static KIND: Kind = Kind {
         IMAGES,
         SELECTOR,
     ],
-    row,
+    cells,
     generation: Generation::Spec,
     scale: Some(workload::SCALE),
     defaults,
@@ -74,17 +73,15 @@ fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
     check_ratcheted(new, old, workload::check_available, errors);
 }
 
-fn row(set: &Object, now: Timestamp) -> Row {
+fn cells(set: &Object) -> Vec<Cell> {
     let status = ReplicaSet::of(set).status();
     let [containers, images, selector] = workload::wide_cells(set);
-    Row::of([
-        set.name().into(),
+    vec![
         ReplicaSet::of(set).spec().replicas().unwrap_or(0).into(),
         status.replicas().into(),
         status.ready_replicas().into(),
-        Row::age(set, now),
         containers,
         images,
         selector,
-    ])
+    ]
 }

@@ -14,13 +14,12 @@ use apimachinery::{
         core::v1::PodTemplateSpec,
     },
 };
-use jiff::Timestamp;
 
 use super::workload;
 use crate::groups::core::v1::{persistent_volume_claim, pod_spec::check_not_negative, pod_template};
 use crate::meta::shown_in_full;
 use crate::strategy::{Generation, Kind, Subresource};
-use crate::table::{CONTAINERS, Cell, IMAGES, Row, age_column, column, name_column};
+use crate::table::{CONTAINERS, Cell, IMAGES, age_column, column, name_column};
 use crate::warnings::Warnings;
 
 /// The fields of a specification that may change.
@@ -48,7 +47,7 @@ pub static KIND: Kind = Kind {
         CONTAINERS,
         IMAGES,
     ],
-    row,
+    cells,
     // Its pods are hosts of that name and a number.
     name_rule: names::dns1123_label,
     generation: Generation::Spec,
@@ -99,11 +98,11 @@ fn defaults(set: &mut Struct) {
     }
 }
 
-fn row(set: &Object, now: Timestamp) -> Row {
+fn cells(set: &Object) -> Vec<Cell> {
     let ready = StatefulSet::of(set).status().ready_replicas();
     let desired = StatefulSet::of(set).spec().replicas().unwrap_or(0);
     let [containers, images, _] = workload::wide_cells(set);
-    Row::of([set.name().into(), Cell::Str(format!("{ready}/{desired}")), Row::age(set, now), containers, images])
+    vec![Cell::Str(format!("{ready}/{desired}")), containers, images]
 }
 
 fn check(set: &Object, errors: &mut Errors) {

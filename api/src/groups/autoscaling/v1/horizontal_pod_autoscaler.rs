@@ -29,7 +29,7 @@ pub static KIND: Kind = Kind {
     categories: present::KIND.categories,
     ty: &types::AUTOSCALING_V1_HORIZONTAL_POD_AUTOSCALER,
     conversion: Some(Conversion { from_stored: conversion::from_v2, to_stored: conversion::to_v2 }),
-    row: |autoscaler, now| present::row(&KIND.to_stored(autoscaler.clone()), now),
+    cells: |autoscaler| present::cells(&KIND.to_stored(autoscaler.clone())),
     defaults: |autoscaler| {
         let measures_more = HorizontalPodAutoscaler::of(&*autoscaler).metadata().annotations().contains_key(METRICS);
         let mut autoscaler = HorizontalPodAutoscaler::edit(autoscaler);

@@ -13,11 +13,10 @@ use apimachinery::{
         },
     },
 };
-use jiff::Timestamp;
 
 use crate::groups::core::v1::pod_spec::check_not_negative;
 use crate::strategy::{Generation, Kind, Subresource};
-use crate::table::{Cell, Column, Row, age_column, column, name_column};
+use crate::table::{Cell, Column, age_column, column, name_column};
 
 mod check;
 mod targets;
@@ -34,7 +33,7 @@ pub static KIND: Kind = Kind {
     categories: &["all"],
     subresources: SUBRESOURCES,
     columns: COLUMNS,
-    row,
+    cells,
     generation: Generation::Spec,
     defaults,
     check: check::autoscaler,
@@ -108,19 +107,17 @@ fn rules_defaults(rules: &mut HPAScalingRulesMut<'_>, policies: &[(&str, i64)]) 
 }
 
 /// The row of an object of this version.
-pub(in crate::groups::autoscaling) fn row(autoscaler: &Object, now: Timestamp) -> Row {
+pub(in crate::groups::autoscaling) fn cells(autoscaler: &Object) -> Vec<Cell> {
     let spec = HorizontalPodAutoscaler::of(autoscaler).spec();
     let target = spec.scale_target_ref();
     let min = spec.min_replicas().map_or("<unset>".to_owned(), |min| min.to_string());
-    Row::of([
-        autoscaler.name().into(),
+    vec![
         Cell::Str(format!("{}/{}", target.kind(), target.name())),
         targets::cell(autoscaler).into(),
         min.into(),
         spec.max_replicas().into(),
         HorizontalPodAutoscaler::of(autoscaler).status().current_replicas().into(),
-        Row::age(autoscaler, now),
-    ])
+    ]
 }
 
 fn check_status_update(new: &Object, _: &Object, errors: &mut Errors) {

@@ -45,7 +45,7 @@ pub static KIND: Kind = Kind {
         IMAGES,
         SELECTOR,
     ],
-    row,
+    row: Some(row),
     generation: Generation::Spec,
     defaults,
     check,
@@ -80,7 +80,6 @@ fn row(cron_job: &Object, now: Timestamp) -> Row {
         "" => "<none>".into(),
         last => Cell::Str(time::age(Some(last), now)),
     };
-    let active = i64::try_from(status.active().len()).unwrap_or(i64::MAX);
     let job = spec.job_template().spec();
     let [containers, images] = pod_template::container_cells(job.template());
     let selector = job.selector().as_node().and_then(LabelSelector::from_object).unwrap_or_default();
@@ -89,7 +88,7 @@ fn row(cron_job: &Object, now: Timestamp) -> Row {
         spec.schedule().into(),
         or_none(spec.time_zone().unwrap_or_default()),
         suspend.into(),
-        active.into(),
+        status.active().len().into(),
         last,
         Row::age(cron_job, now),
         containers,

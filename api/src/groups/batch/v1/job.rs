@@ -53,7 +53,7 @@ pub static KIND: Kind = Kind {
         IMAGES,
         SELECTOR,
     ],
-    row,
+    row: Some(row),
     generation: Generation::Spec,
     orphan_by_default: true,
     defaults,

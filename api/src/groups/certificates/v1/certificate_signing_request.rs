@@ -11,12 +11,11 @@ use apimachinery::{
     validation::{Errors, Path},
     view::{View as _, certificates::v1::CertificateSigningRequest},
 };
-use jiff::Timestamp;
 
 use super::{pem, signer_name};
 use crate::groups::immutable;
 use crate::strategy::{Kind, Part, READ_AND_CHANGE, Scope, SelectableField, Subresource, field_paths};
-use crate::table::{Cell, Row, age_column, column, name_column, or_none};
+use crate::table::{Cell, age_column, column, name_column, or_none};
 
 mod conditions;
 
@@ -73,7 +72,7 @@ pub static KIND: Kind = Kind {
         column("RequestedDuration", "The requested validity period."),
         column("Condition", "The approval status, and whether a certificate was issued."),
     ],
-    row,
+    cells,
     name_rule: names::path_segment,
     reset: &["spec", "status"],
     on_update: keep_spec,
@@ -83,20 +82,13 @@ pub static KIND: Kind = Kind {
     ..Kind::BASE.for_type(&types::CERTIFICATES_V1_CERTIFICATE_SIGNING_REQUEST)
 };
 
-fn row(request: &Object, now: Timestamp) -> Row {
+fn cells(request: &Object) -> Vec<Cell> {
     let spec = CertificateSigningRequest::of(request).spec();
     let duration: Cell = match spec.expiration_seconds() {
         Some(seconds) => time::human_duration(seconds).into(),
         None => or_none(""),
     };
-    Row::of([
-        request.name().into(),
-        Row::age(request, now),
-        or_none(spec.signer_name()),
-        spec.username().into(),
-        duration,
-        conditions::summary(request).into(),
-    ])
+    vec![or_none(spec.signer_name()), spec.username().into(), duration, conditions::summary(request).into()]
 }
 
 /// Makes of a write to `approval` what it may be: the conditions, and nothing else.

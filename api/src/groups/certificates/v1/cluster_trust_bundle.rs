@@ -9,12 +9,11 @@ use apimachinery::{
     validation::{Errors, Path},
     view::{View as _, certificates::v1::ClusterTrustBundle},
 };
-use jiff::Timestamp;
 
 use super::{pem, signer_name};
 use crate::groups::immutable;
 use crate::strategy::{Kind, Scope, SelectableField, field_paths};
-use crate::table::{Row, column, name_column, or_none};
+use crate::table::{Cell, column, name_column, or_none};
 
 const SIZE_MAX: usize = 1024 * 1024;
 
@@ -28,7 +27,7 @@ pub static KIND: Kind = Kind {
     selectable: &FIELDS,
     field_paths: &field_paths(&FIELDS),
     columns: &[name_column(), column("SignerName", "The signer whose certificates the bundle is for.")],
-    row,
+    cells,
     // What the name must be follows from the signer.
     name_rule: |_| Vec::new(),
     unconditional_update: false,
@@ -40,8 +39,8 @@ pub static KIND: Kind = Kind {
     ..Kind::BASE.for_type(&types::CERTIFICATES_V1_CLUSTER_TRUST_BUNDLE)
 };
 
-fn row(bundle: &Object, _: Timestamp) -> Row {
-    Row::of([bundle.name().into(), or_none(ClusterTrustBundle::of(bundle).spec().signer_name())])
+fn cells(bundle: &Object) -> Vec<Cell> {
+    vec![or_none(ClusterTrustBundle::of(bundle).spec().signer_name())]
 }
 
 fn name_problems(name: &str, signer: &str) -> Vec<String> {

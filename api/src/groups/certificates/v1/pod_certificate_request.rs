@@ -10,14 +10,13 @@ use apimachinery::{
     value::Struct,
     view::{Any, View as _, certificates::v1::PodCertificateRequest},
 };
-use jiff::Timestamp;
 
 use super::{pem, signer_name};
 use crate::groups::conditions;
 use crate::groups::immutable;
 use crate::meta::{check_immutable, check_ratcheted};
 use crate::strategy::{Kind, SelectableField, Subresource, field_paths};
-use crate::table::{Row, age_column, column, name_column};
+use crate::table::{Cell, age_column, column, name_column};
 
 const SECONDS_MIN: i64 = 3600;
 const SECONDS_MAX: i64 = 91 * 86400;
@@ -49,7 +48,7 @@ pub static KIND: Kind = Kind {
         column("State", "The signer's response."),
         age_column(),
     ],
-    row,
+    cells,
     defaults: |request: &mut Struct| {
         PodCertificateRequest::edit(request).spec().max_expiration_seconds().set_default(SECONDS_DEFAULT);
     },
@@ -65,17 +64,15 @@ fn answer(request: &Object) -> Option<&str> {
     kinds.next()
 }
 
-fn row(request: &Object, now: Timestamp) -> Row {
+fn cells(request: &Object) -> Vec<Cell> {
     let spec = PodCertificateRequest::of(request).spec();
-    Row::of([
-        request.name().into(),
+    vec![
         spec.pod_name().into(),
         spec.service_account_name().into(),
         spec.node_name().into(),
         spec.signer_name().into(),
         answer(request).unwrap_or("Pending").into(),
-        Row::age(request, now),
-    ])
+    ]
 }
 
 /// The values of `maxExpirationSeconds` that a signer may be asked for.

@@ -6,18 +6,17 @@ use apimachinery::{
     validation::{Errors, Path},
     view::{View as _, coordination::v1::Lease},
 };
-use jiff::Timestamp;
 
 use crate::groups::core::v1::pod_spec::check_not_negative;
 use crate::strategy::Kind;
-use crate::table::{Row, age_column, column, name_column};
+use crate::table::{Cell, age_column, column, name_column};
 
 /// The kind.
 pub static KIND: Kind = Kind {
     group: "coordination.k8s.io",
     plural: "leases",
     columns: &[name_column(), column("Holder", "The holder of the lease."), age_column()],
-    row,
+    cells,
     create_on_update: true,
     unconditional_update: false,
     on_create: without_election,
@@ -33,9 +32,9 @@ fn without_election(lease: &mut Object) {
     lease.spec().preferred_holder().unset();
 }
 
-fn row(lease: &Object, now: Timestamp) -> Row {
+fn cells(lease: &Object) -> Vec<Cell> {
     let holder = Lease::of(lease).spec().holder_identity().unwrap_or_default();
-    Row::of([lease.name().into(), holder.into(), Row::age(lease, now)])
+    vec![holder.into()]
 }
 
 fn check(lease: &Object, errors: &mut Errors) {

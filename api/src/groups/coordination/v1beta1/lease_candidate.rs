@@ -7,11 +7,10 @@ use apimachinery::{
     validation::{Errors, Path},
     view::{View as _, coordination::v1beta1::LeaseCandidate},
 };
-use jiff::Timestamp;
 
 use crate::groups::immutable;
 use crate::strategy::Kind;
-use crate::table::{Row, age_column, column, name_column};
+use crate::table::{Cell, age_column, column, name_column};
 
 /// The strategy that looks at what candidates behave like.
 const OLDEST_EMULATION: &str = "OldestEmulationVersion";
@@ -28,22 +27,16 @@ pub static KIND: Kind = Kind {
         column("EmulationVersion", "The candidate's emulation version."),
         age_column(),
     ],
-    row,
+    cells,
     served_by_default: false,
     check,
     check_update,
     ..Kind::BASE.for_type(&types::COORDINATION_V1BETA1_LEASE_CANDIDATE)
 };
 
-fn row(candidate: &Object, now: Timestamp) -> Row {
+fn cells(candidate: &Object) -> Vec<Cell> {
     let spec = LeaseCandidate::of(candidate).spec();
-    Row::of([
-        candidate.name().into(),
-        spec.lease_name().into(),
-        spec.binary_version().into(),
-        spec.emulation_version().into(),
-        Row::age(candidate, now),
-    ])
+    vec![spec.lease_name().into(), spec.binary_version().into(), spec.emulation_version().into()]
 }
 
 fn check(candidate: &Object, errors: &mut Errors) {

@@ -6,10 +6,9 @@ use apimachinery::{
     schema::types,
     view::{View as _, core::v1::ComponentStatus},
 };
-use jiff::Timestamp;
 
 use crate::strategy::{Deprecation, Kind, Scope};
-use crate::table::{Row, column, name_column};
+use crate::table::{Cell, column, name_column};
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -25,11 +24,11 @@ pub static KIND: Kind = Kind {
         column("Message", "The component's health message."),
         column("Error", "The error of the health check."),
     ],
-    row,
+    cells,
     ..Kind::BASE.for_type(&types::CORE_V1_COMPONENT_STATUS)
 };
 
-fn row(component: &Object, _: Timestamp) -> Row {
+fn cells(component: &Object) -> Vec<Cell> {
     let conditions = ComponentStatus::of(component).conditions();
     let healthy = conditions.iter().find(|condition| condition.type_() == "Healthy");
     let condition = healthy.unwrap_or_default();
@@ -38,5 +37,5 @@ fn row(component: &Object, _: Timestamp) -> Row {
         (_, "True") => "Healthy",
         _ => "Unhealthy",
     };
-    Row::of([component.name().into(), status.into(), condition.message().into(), condition.error().into()])
+    vec![status.into(), condition.message().into(), condition.error().into()]
 }

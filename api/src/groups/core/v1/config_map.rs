@@ -7,10 +7,9 @@ use apimachinery::{
     validation::{Errors, Path},
     view::{View as _, core::v1::ConfigMap},
 };
-use jiff::Timestamp;
 
 use crate::strategy::Kind;
-use crate::table::{Row, age_column, column, name_column};
+use crate::table::{Cell, age_column, column, name_column};
 
 /// The bytes all keys and values may have together.
 const SIZE_MAX: usize = 1024 * 1024;
@@ -20,7 +19,7 @@ pub static KIND: Kind = Kind {
     plural: "configmaps",
     short_names: &["cm"],
     columns: &[name_column(), column("Data", "The number of keys."), age_column()],
-    row,
+    cells,
     check,
     check_update: check_frozen,
     ..Kind::BASE.for_type(&types::CORE_V1_CONFIG_MAP)
@@ -32,9 +31,8 @@ fn maps(object: &Object) -> impl Iterator<Item = (&'static str, &str, &str)> {
     maps.into_iter().flat_map(|(field, map)| map.iter().map(move |(key, value)| (field, key, value)))
 }
 
-fn row(object: &Object, now: Timestamp) -> Row {
-    let keys = i64::try_from(maps(object).count()).unwrap_or(i64::MAX);
-    Row::of([object.name().into(), keys.into(), Row::age(object, now)])
+fn cells(object: &Object) -> Vec<Cell> {
+    vec![maps(object).count().into()]
 }
 
 fn check(object: &Object, errors: &mut Errors) {

@@ -11,11 +11,10 @@ use apimachinery::{
         core::v1::{EndpointAddress, EndpointPort, Endpoints},
     },
 };
-use jiff::Timestamp;
 
 use crate::groups::core::v1::pod_spec::check_choice;
 use crate::strategy::{Deprecation, Kind};
-use crate::table::{Row, age_column, column, name_column};
+use crate::table::{Cell, age_column, column, name_column};
 
 /// Addresses that are shown before the rest is counted.
 const SHOWN_MAX: usize = 3;
@@ -25,7 +24,7 @@ pub static KIND: Kind = Kind {
     plural: "endpoints",
     short_names: &["ep"],
     columns: &[name_column(), column("Endpoints", "The first addresses with their ports."), age_column()],
-    row,
+    cells,
     create_on_update: true,
     deprecation: Some(Deprecation::Text("v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice")),
     defaults,
@@ -41,7 +40,7 @@ fn defaults(endpoints: &mut Struct) {
     }
 }
 
-fn row(endpoints: &Object, now: Timestamp) -> Row {
+fn cells(endpoints: &Object) -> Vec<Cell> {
     // Addresses times ports can be millions, so only those that are shown are written out.
     let (mut shown, mut count) = (Vec::<String>::new(), 0);
     for subset in Endpoints::of(endpoints).subsets() {
@@ -60,7 +59,7 @@ fn row(endpoints: &Object, now: Timestamp) -> Row {
             shown.extend(ports.iter().take(SHOWN_MAX).map(|port| format!("{bracketed}:{}", port.port())));
         }
     }
-    Row::of([endpoints.name().into(), summarize(&shown, count).into(), Row::age(endpoints, now)])
+    vec![summarize(&shown, count).into()]
 }
 
 /// The first few of a list, and how many more there are.
@@ -127,7 +126,6 @@ mod tests {
     use apimachinery::codec::json::{self, Options};
 
     use super::*;
-    use crate::table::Cell;
 
     #[test]
     fn a_row_counts_addresses_times_ports_without_writing_them_out() {
@@ -135,7 +133,7 @@ mod tests {
         let ports = vec![r#"{"port": 80}"#; 1000].join(",");
         let text = format!(r#"{{"subsets": [{{"addresses": [{addresses}], "ports": [{ports}]}}]}}"#);
         let endpoints = json::decode(KIND.ty, text.as_bytes(), Options::CHECKED).unwrap().object;
-        let cells = row(&endpoints, Timestamp::UNIX_EPOCH).cells;
+        let cells = KIND.table_row(&endpoints, jiff::Timestamp::UNIX_EPOCH).cells;
         assert_eq!(cells[1], Cell::Str("10.0.0.1:80,10.0.0.1:80,10.0.0.1:80 + 39999997 more...".to_owned()));
     }
 }

@@ -45,7 +45,7 @@ pub static KIND: Kind = Kind {
         wide("Count", "How often it happened."),
         wide("Name", "The name of the event itself."),
     ],
-    row,
+    row: Some(row),
     create_on_update: true,
     lifetime_seconds: Some(3600),
     // Kubernetes asks for no more than that the name fits into a path; the newer form is stricter.

@@ -12,12 +12,11 @@ use apimachinery::{
         core::v1::{LimitRange, LimitRangeItem},
     },
 };
-use jiff::Timestamp;
 
 use super::resource_name::{check_any, is_overcommit_allowed, read};
 use crate::groups::core::v1::pod_spec::check_container_resource_name;
 use crate::strategy::Kind;
-use crate::table::{Row, column, name_column};
+use crate::table::NAME_AND_CREATION;
 
 const POD: &str = "Pod";
 const CONTAINER: &str = "Container";
@@ -27,18 +26,13 @@ const CLAIM: &str = "PersistentVolumeClaim";
 pub static KIND: Kind = Kind {
     plural: "limitranges",
     short_names: &["limits"],
-    columns: &[name_column(), column("Created At", "When the server created the object, by the server's clock.")],
-    row,
+    columns: NAME_AND_CREATION,
     names_nameless: true,
     create_on_update: true,
     defaults,
     check,
     ..Kind::BASE.for_type(&types::CORE_V1_LIMIT_RANGE)
 };
-
-fn row(limits: &Object, _: Timestamp) -> Row {
-    Row::of([limits.name().into(), LimitRange::of(limits).metadata().creation_timestamp().text().into()])
-}
 
 /// For containers the maximum is what they get, and what they get is what they ask for; else the minimum.
 fn defaults(limits: &mut Struct) {

@@ -8,11 +8,10 @@ use apimachinery::{
     value::Struct,
     view::{View as _, core::v1::Namespace},
 };
-use jiff::Timestamp;
 
 use crate::meta::check_distinct;
 use crate::strategy::{Kind, Part, Scope, SelectableField, Subresource, VERBS_WITHOUT_DELETECOLLECTION, field_paths};
-use crate::table::{Row, age_column, column, name_column};
+use crate::table::{Cell, age_column, column, name_column};
 
 /// The label that carries a namespace's name, so that selectors can name namespaces.
 pub const NAME_LABEL: &str = "kubernetes.io/metadata.name";
@@ -33,7 +32,7 @@ pub static KIND: Kind = Kind {
     selectable: &FIELDS,
     field_paths: &field_paths(&FIELDS),
     columns: &[name_column(), column("Status", "Whether the namespace is Active or Terminating."), age_column()],
-    row,
+    cells,
     name_rule: names::dns1123_label,
     defaults,
     on_create,
@@ -45,8 +44,8 @@ pub static KIND: Kind = Kind {
     ..Kind::BASE.for_type(&types::CORE_V1_NAMESPACE)
 };
 
-fn row(namespace: &Object, now: Timestamp) -> Row {
-    Row::of([namespace.name().into(), Namespace::of(namespace).status().phase().into(), Row::age(namespace, now)])
+fn cells(namespace: &Object) -> Vec<Cell> {
+    vec![Namespace::of(namespace).status().phase().into()]
 }
 
 fn on_delete(namespace: &mut Object) {

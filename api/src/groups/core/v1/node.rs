@@ -13,13 +13,12 @@ use apimachinery::{
         core::v1::{Node, NodeSpec, NodeSpecMut, Taint},
     },
 };
-use jiff::Timestamp;
 
 use super::resource_name::check_amount;
 use crate::groups::core::v1::pod_spec::check_choice;
 use crate::meta::{check_ratcheted, decode_annotation, shown_in_full};
 use crate::strategy::{Kind, PROXY_VERBS, Scope, SelectableField, Subresource, field_paths};
-use crate::table::{Cell, Row, age_column, column, name_column, wide};
+use crate::table::{Cell, age_column, column, name_column, wide};
 use crate::warnings::Warnings;
 
 const ROLE_PREFIX: &str = "node-role.kubernetes.io/";
@@ -55,7 +54,7 @@ pub static KIND: Kind = Kind {
         wide("Kernel-Version", "The kernel and the architecture of the node."),
         wide("Container-Runtime", "The container runtime and its version."),
     ],
-    row,
+    cells,
     // An agent registers its node with what it knows of it.
     created_with_status: true,
     defaults,
@@ -100,7 +99,7 @@ fn sync_ranges(spec: &mut NodeSpecMut<'_>) {
     }
 }
 
-fn row(node: &Object, now: Timestamp) -> Row {
+fn cells(node: &Object) -> Vec<Cell> {
     let info = Node::of(node).status().node_info();
     let text = |text: &str| Cell::from(if text.is_empty() { "<unknown>" } else { text });
     let address = |kind: &str| -> Cell {
@@ -112,18 +111,16 @@ fn row(node: &Object, now: Timestamp) -> Row {
         "" => text(info.kernel_version()),
         architecture => format!("{} ({architecture})", text(info.kernel_version())).into(),
     };
-    Row::of([
-        node.name().into(),
+    vec![
         status(node).into(),
         roles(node).into(),
-        Row::age(node, now),
         text(info.kubelet_version()),
         address("InternalIP"),
         address("ExternalIP"),
         text(info.os_image()),
         kernel,
         text(info.container_runtime_version()),
-    ])
+    ]
 }
 
 fn status(node: &Object) -> String {

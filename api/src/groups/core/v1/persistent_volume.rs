@@ -11,7 +11,6 @@ use apimachinery::{
         core::v1::{CSIPersistentVolumeSource, PersistentVolume, PersistentVolumeSpec, Volume},
     },
 };
-use jiff::Timestamp;
 
 use super::persistent_volume_claim::{
     OLD_CLASS, access_modes, check_access_modes, check_basic_amount, check_class, class, unset_or,
@@ -20,7 +19,7 @@ use super::resource_name::{check_positive, entries};
 use crate::groups::core::v1::pod_spec::{check_node_selector, check_volume_source, volume_source_defaults};
 use crate::meta::{check_unchanged, shown};
 use crate::strategy::{Kind, NameRule, Scope, Subresource};
-use crate::table::{Cell, Row, age_column, column, name_column, wide};
+use crate::table::{Cell, age_column, column, name_column, wide};
 use crate::warnings::Warnings;
 
 /// The annotation that preceded `spec.mountOptions`.
@@ -49,7 +48,7 @@ pub static KIND: Kind = Kind {
         age_column(),
         wide("VolumeMode", "Whether it is a file system or a block device."),
     ],
-    row,
+    cells,
     defaults,
     on_create,
     on_status_update,
@@ -108,7 +107,7 @@ fn on_status_update(new: &mut Object, old: &Object) {
     }
 }
 
-fn row(volume: &Object, now: Timestamp) -> Row {
+fn cells(volume: &Object) -> Vec<Cell> {
     let spec = PersistentVolume::of(volume).spec();
     let status = PersistentVolume::of(volume).status();
     let phase = if volume.is_deleting() { "Terminating" } else { status.phase() };
@@ -117,8 +116,7 @@ fn row(volume: &Object, now: Timestamp) -> Row {
         None => String::new(),
     };
     let capacity = spec.capacity().get("storage").and_then(Any::as_str);
-    Row::of([
-        volume.name().into(),
+    vec![
         capacity.unwrap_or("0").into(),
         access_modes(spec.access_modes()),
         spec.persistent_volume_reclaim_policy().into(),
@@ -127,9 +125,8 @@ fn row(volume: &Object, now: Timestamp) -> Row {
         class(volume).into(),
         unset_or(spec.volume_attributes_class_name()),
         status.reason().into(),
-        Row::age(volume, now),
         unset_or(spec.volume_mode()),
-    ])
+    ]
 }
 
 /// The sources of a spec: exactly one in a valid volume.

@@ -16,12 +16,11 @@ use apimachinery::{
         },
     },
 };
-use jiff::Timestamp;
 
 use super::resource_name::{check_amount, check_positive, entries, read};
 use crate::meta::check_unchanged;
 use crate::strategy::{Kind, Subresource};
-use crate::table::{Cell, Row, age_column, column, name_column, wide};
+use crate::table::{Cell, age_column, column, name_column, wide};
 use crate::warnings::Warnings;
 
 /// The warning for the annotation that preceded `storageClassName`.
@@ -53,7 +52,7 @@ pub static KIND: Kind = Kind {
         age_column(),
         wide("VolumeMode", "Whether a file system or a block device is requested."),
     ],
-    row,
+    cells,
     defaults,
     on_create: |claim| {
         let mut claim = PersistentVolumeClaim::edit(claim);
@@ -128,7 +127,7 @@ fn copy_source(target: &mut Struct, source: &Struct) {
     }
 }
 
-fn row(claim: &Object, now: Timestamp) -> Row {
+fn cells(claim: &Object) -> Vec<Cell> {
     let spec = PersistentVolumeClaim::of(claim).spec();
     let status = PersistentVolumeClaim::of(claim).status();
     let phase = if claim.is_deleting() { "Terminating" } else { status.phase() };
@@ -139,17 +138,15 @@ fn row(claim: &Object, now: Timestamp) -> Row {
     } else {
         (capacity.unwrap_or("0").into(), access_modes(status.access_modes()))
     };
-    Row::of([
-        claim.name().into(),
+    vec![
         phase.into(),
         volume.into(),
         capacity,
         modes,
         class(claim).into(),
         unset_or(spec.volume_attributes_class_name()),
-        Row::age(claim, now),
         unset_or(spec.volume_mode()),
-    ])
+    ]
 }
 
 /// The cell of access modes: their short forms, each once.

@@ -81,7 +81,7 @@ pub static KIND: Kind = Kind {
         wide("Nominated Node", "The node that is nominated for the pod by preemption."),
         wide("Readiness Gates", "Readiness gates that are fulfilled, of all the pod has."),
     ],
-    row: print::row,
+    row: Some(print::row),
     generation: Generation::Spec,
     returns_deleted: true,
     defaults,

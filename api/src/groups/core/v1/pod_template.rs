@@ -12,12 +12,11 @@ use apimachinery::{
         core::v1::{Container, PodSpec, PodTemplate, PodTemplateSpec, PodTemplateSpecMut, ReplicationController},
     },
 };
-use jiff::Timestamp;
 
 use crate::groups::core::v1::pod_spec::{self, profile_annotations};
 use crate::meta;
 use crate::strategy::{Generation, Kind};
-use crate::table::{Cell, Row, column, list_or_none, name_column, or_none};
+use crate::table::{Cell, column, list_or_none, name_column, or_none};
 use crate::warnings::Warnings;
 
 /// Where the names of kinds with a template are used.
@@ -39,7 +38,7 @@ pub static KIND: Kind = Kind {
         column("Images", "Images of the containers in the template."),
         column("Pod Labels", "Labels of the pods that are made from the template."),
     ],
-    row,
+    cells,
     generation: Generation::Body,
     defaults: |object| defaults(&mut PodTemplate::edit(object).template()),
     check: |object, errors| check_template(PodTemplate::of(object).template(), &Path::Root.field("template"), errors),
@@ -49,10 +48,10 @@ pub static KIND: Kind = Kind {
     ..Kind::BASE.for_type(&types::CORE_V1_POD_TEMPLATE)
 };
 
-fn row(object: &Object, _: Timestamp) -> Row {
+fn cells(object: &Object) -> Vec<Cell> {
     let [containers, images] = container_cells(PodTemplate::of(object).template());
     let labels = label_cell(PodTemplate::of(object).template().metadata().labels());
-    Row::of([object.name().into(), containers, images, labels])
+    vec![containers, images, labels]
 }
 
 /// The cells with names and images of a template's containers.

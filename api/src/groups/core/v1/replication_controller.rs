@@ -8,12 +8,11 @@ use apimachinery::{
     value::Struct,
     view::{View as _, core::v1::ReplicationController},
 };
-use jiff::Timestamp;
 
 use crate::groups::apps::v1::workload;
 use crate::groups::core::v1::{pod_spec::check_not_negative, pod_template};
 use crate::strategy::{Generation, Kind, SelectableField, Subresource, field_paths};
-use crate::table::{CONTAINERS, IMAGES, Row, SELECTOR, age_column, integer, name_column};
+use crate::table::{CONTAINERS, Cell, IMAGES, SELECTOR, age_column, integer, name_column};
 
 const FIELDS: [SelectableField; 1] = [SelectableField { absent: "0", ..SelectableField::text("status.replicas") }];
 
@@ -35,7 +34,7 @@ pub static KIND: Kind = Kind {
         IMAGES,
         SELECTOR,
     ],
-    row,
+    cells,
     generation: Generation::Spec,
     scale: Some(workload::SCALE),
     orphan_by_default: true,
@@ -64,20 +63,18 @@ fn defaults(controller: &mut Struct) {
     }
 }
 
-fn row(controller: &Object, now: Timestamp) -> Row {
+fn cells(controller: &Object) -> Vec<Cell> {
     let spec = ReplicationController::of(controller).spec();
     let status = ReplicationController::of(controller).status();
     let [containers, images] = pod_template::container_cells(spec.template());
-    Row::of([
-        controller.name().into(),
+    vec![
         spec.replicas().unwrap_or(0).into(),
         status.replicas().into(),
         status.ready_replicas().into(),
-        Row::age(controller, now),
         containers,
         images,
         pod_template::label_cell(spec.selector()),
-    ])
+    ]
 }
 
 fn check(controller: &Object, errors: &mut Errors) {

@@ -9,12 +9,11 @@ use apimachinery::{
         core::v1::{ResourceQuota, ResourceQuotaSpec},
     },
 };
-use jiff::Timestamp;
 
 use super::resource_name::{check_amount, check_for_quota, is_standard_for_quota};
 use crate::meta::shown_in_full;
 use crate::strategy::{Kind, Subresource};
-use crate::table::{Row, age_column, column, name_column};
+use crate::table::{Cell, age_column, column, name_column};
 use crate::warnings::Warnings;
 
 const UNSUPPORTED: &str = "unsupported scope";
@@ -34,7 +33,7 @@ pub static KIND: Kind = Kind {
         column("Request", "Usage and hard limits of requests and object counts."),
         column("Limit", "Usage and hard limits of resource limits."),
     ],
-    row,
+    cells,
     check,
     check_update,
     check_status_update,
@@ -59,7 +58,7 @@ fn warnings(quota: &Object, warnings: &mut Warnings) {
     }
 }
 
-fn row(quota: &Object, now: Timestamp) -> Row {
+fn cells(quota: &Object) -> Vec<Cell> {
     let status = ResourceQuota::of(quota).status();
     let (mut requests, mut limits) = (Vec::new(), Vec::new());
     for (name, hard) in status.hard().iter() {
@@ -67,7 +66,7 @@ fn row(quota: &Object, now: Timestamp) -> Row {
         let text = format!("{name}: {used}/{}", hard.as_str().unwrap_or("0"));
         if name.starts_with("limits.") { limits.push(text) } else { requests.push(text) }
     }
-    Row::of([quota.name().into(), Row::age(quota, now), requests.join(", ").into(), limits.join(", ").into()])
+    vec![requests.join(", ").into(), limits.join(", ").into()]
 }
 
 /// What a scope can select.

@@ -11,13 +11,12 @@ use apimachinery::{
 };
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use jiff::Timestamp;
 
 use super::config_map::{check_frozen, decoded_len};
 use crate::groups::certificates::v1::pem;
 use crate::groups::immutable;
 use crate::strategy::{Kind, SelectableField, field_paths};
-use crate::table::{Row, age_column, column, name_column};
+use crate::table::{Cell, age_column, column, name_column};
 use crate::warnings::Warnings;
 
 const SIZE_MAX: usize = 1024 * 1024;
@@ -48,7 +47,7 @@ pub static KIND: Kind = Kind {
         column("Data", "The number of keys."),
         age_column(),
     ],
-    row,
+    cells,
     defaults,
     check,
     check_update,
@@ -69,9 +68,8 @@ fn defaults(secret: &mut Struct) {
     }
 }
 
-fn row(secret: &Object, now: Timestamp) -> Row {
-    let keys = i64::try_from(Secret::of(secret).data().len()).unwrap_or(i64::MAX);
-    Row::of([secret.name().into(), Secret::of(secret).type_().into(), keys.into(), Row::age(secret, now)])
+fn cells(secret: &Object) -> Vec<Cell> {
+    vec![Secret::of(secret).type_().into(), Secret::of(secret).data().len().into()]
 }
 
 fn check(secret: &Object, errors: &mut Errors) {

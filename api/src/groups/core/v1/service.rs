@@ -12,10 +12,9 @@ use apimachinery::{
         core::v1::{Service, ServicePort, ServiceSpec, ServiceSpecMut},
     },
 };
-use jiff::Timestamp;
 
 use crate::strategy::{Kind, PROXY_VERBS, SelectableField, Subresource, field_paths};
-use crate::table::{Row, age_column, column, name_column, or_none, wide};
+use crate::table::{Cell, age_column, column, name_column, or_none, wide};
 
 mod addresses;
 mod check;
@@ -47,7 +46,7 @@ pub static KIND: Kind = Kind {
         age_column(),
         wide("Selector", "Labels of the pods behind the service."),
     ],
-    row,
+    cells,
     // Relaxed since 1.34: any DNS label will do, digits first included.
     name_rule: names::dns1123_label,
     create_on_update: true,
@@ -191,18 +190,16 @@ fn keep_node_ports(spec: &mut ServiceSpecMut<'_>, old: ServiceSpec<'_>) {
     }
 }
 
-fn row(service: &Object, now: Timestamp) -> Row {
+fn cells(service: &Object) -> Vec<Cell> {
     let spec = Service::of(service).spec();
     let selector = spec.selector().as_map().map(LabelSelector::from_labels);
-    Row::of([
-        service.name().into(),
+    vec![
         spec.type_().into(),
         or_none(spec.cluster_ip()),
         external(service).into(),
         ports(spec.ports()).into(),
-        Row::age(service, now),
         or_none(&selector.map_or_default(|selector| selector.to_string())),
-    ])
+    ]
 }
 
 fn external(service: &Object) -> String {

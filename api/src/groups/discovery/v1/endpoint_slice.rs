@@ -11,12 +11,11 @@ use apimachinery::{
         discovery::v1::{EndpointPort, EndpointSlice},
     },
 };
-use jiff::Timestamp;
 
 use crate::groups::core::v1::{endpoints::shorten, pod_spec::check_choice};
 use crate::groups::immutable;
 use crate::strategy::{Generation, Kind};
-use crate::table::{Row, age_column, column, name_column};
+use crate::table::{Cell, age_column, column, name_column};
 use crate::warnings::Warnings;
 
 mod endpoints;
@@ -37,7 +36,7 @@ pub static KIND: Kind = Kind {
         column("Endpoints", "The first addresses."),
         age_column(),
     ],
-    row,
+    cells,
     generation: Generation::Content,
     defaults,
     on_create: drop_topology,
@@ -88,7 +87,7 @@ fn drop_topology(slice: &mut Object) {
     }
 }
 
-fn row(slice: &Object, now: Timestamp) -> Row {
+fn cells(slice: &Object) -> Vec<Cell> {
     let view = EndpointSlice::of(slice);
     let port = |port: EndpointPort<'_>| match (port.name().unwrap_or_default(), port.port()) {
         (_, Some(number)) => number.to_string(),
@@ -101,7 +100,7 @@ fn row(slice: &Object, now: Timestamp) -> Row {
     let addresses: Vec<String> =
         endpoints.iter().flat_map(|endpoint| endpoint.addresses()).map(str::to_owned).collect();
     let addresses = if addresses.is_empty() { "<unset>".to_owned() } else { shorten(&addresses) };
-    Row::of([slice.name().into(), view.address_type().into(), ports.into(), addresses.into(), Row::age(slice, now)])
+    vec![view.address_type().into(), ports.into(), addresses.into()]
 }
 
 fn check(slice: &Object, errors: &mut Errors) {

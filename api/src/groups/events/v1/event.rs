@@ -68,7 +68,7 @@ pub static KIND: Kind = Kind {
     selectable: &FIELDS,
     field_paths: &field_paths(&FIELDS),
     columns: core_event::KIND.columns,
-    row,
+    row: Some(row),
     create_on_update: true,
     lifetime_seconds: core_event::KIND.lifetime_seconds,
     check: |event, errors| core_event::check_as(&stored(event), "reportingController", errors),

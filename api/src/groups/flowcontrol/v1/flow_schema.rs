@@ -8,12 +8,11 @@ use apimachinery::{
     value::Struct,
     view::{View as _, flowcontrol::v1::FlowSchema},
 };
-use jiff::Timestamp;
 
 use super::{conditions, fixed};
 use crate::meta::shown_in_full;
 use crate::strategy::{Generation, Kind, Scope, Subresource};
-use crate::table::{Cell, Row, age_column, column, name_column};
+use crate::table::{Cell, age_column, column, name_column};
 
 mod rules;
 
@@ -37,7 +36,7 @@ pub static KIND: Kind = Kind {
         age_column(),
         column("MissingPL", "Whether the priority level does not exist."),
     ],
-    row,
+    cells,
     generation: Generation::Spec,
     defaults: |schema: &mut Struct| {
         let mut schema = FlowSchema::edit(schema);
@@ -50,7 +49,7 @@ pub static KIND: Kind = Kind {
     ..Kind::BASE.for_type(&types::FLOWCONTROL_V1_FLOW_SCHEMA)
 };
 
-fn row(schema: &Object, now: Timestamp) -> Row {
+fn cells(schema: &Object) -> Vec<Cell> {
     let spec = FlowSchema::of(schema).spec();
     let method = match spec.distinguisher_method().type_() {
         "" => "<none>",
@@ -58,14 +57,12 @@ fn row(schema: &Object, now: Timestamp) -> Row {
     };
     let conditions = FlowSchema::of(schema).status().conditions();
     let dangling = conditions.iter().find(|condition| condition.type_() == "Dangling");
-    Row::of([
-        schema.name().into(),
+    vec![
         spec.priority_level_configuration().name().into(),
         Cell::Int(spec.matching_precedence()),
         method.into(),
-        Row::age(schema, now),
         dangling.map_or("?", |condition| condition.status()).into(),
-    ])
+    ]
 }
 
 fn check(schema: &Object, errors: &mut Errors) {

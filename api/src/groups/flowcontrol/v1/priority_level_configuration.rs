@@ -10,11 +10,10 @@ use apimachinery::{
         flowcontrol::v1::{LimitedPriorityLevelConfiguration, PriorityLevelConfiguration, QueuingConfiguration},
     },
 };
-use jiff::Timestamp;
 
 use super::{conditions, fixed};
 use crate::strategy::{Generation, Kind, Scope, Subresource};
-use crate::table::{Row, age_column, column, name_column};
+use crate::table::{Cell, age_column, column, name_column};
 
 const EXEMPT: &str = "exempt";
 const V1BETA3_ANNOTATION: &str = "flowcontrol.k8s.io/v1beta3-preserve-zero-concurrency-shares";
@@ -37,7 +36,7 @@ pub static KIND: Kind = Kind {
         column("QueueLengthLimit", "How many requests can wait in a queue."),
         age_column(),
     ],
-    row,
+    cells,
     generation: Generation::Spec,
     defaults,
     check,
@@ -70,20 +69,18 @@ fn defaults(level: &mut Struct) {
     }
 }
 
-fn row(level: &Object, now: Timestamp) -> Row {
+fn cells(level: &Object) -> Vec<Cell> {
     let spec = PriorityLevelConfiguration::of(level).spec();
     let number = |number: Option<i64>| number.map_or_else(|| "<none>".to_owned(), |number| number.to_string());
     let nonzero = |value: i64| number((value != 0).then_some(value)).into();
     let queuing = spec.limited().limit_response().queuing();
-    Row::of([
-        level.name().into(),
+    vec![
         spec.type_().into(),
         number(spec.limited().nominal_concurrency_shares()).into(),
         nonzero(queuing.queues()),
         nonzero(queuing.hand_size()),
         nonzero(queuing.queue_length_limit()),
-        Row::age(level, now),
-    ])
+    ]
 }
 
 fn check(level: &Object, errors: &mut Errors) {

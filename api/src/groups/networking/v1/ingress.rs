@@ -11,10 +11,9 @@ use apimachinery::{
         networking::v1::{Ingress, IngressLoadBalancerIngress, IngressRule},
     },
 };
-use jiff::Timestamp;
 
 use crate::strategy::{Generation, Kind, Subresource};
-use crate::table::{Row, age_column, column, name_column};
+use crate::table::{Cell, age_column, column, name_column};
 use crate::warnings::Warnings;
 
 mod rules;
@@ -36,7 +35,7 @@ pub static KIND: Kind = Kind {
         column("Ports", "The ports that are served."),
         age_column(),
     ],
-    row,
+    cells,
     generation: Generation::Spec,
     check,
     check_create,
@@ -53,18 +52,16 @@ fn warnings(ingress: &Object, warnings: &mut Warnings) {
     }
 }
 
-fn row(ingress: &Object, now: Timestamp) -> Row {
+fn cells(ingress: &Object) -> Vec<Cell> {
     let spec = Ingress::like(ingress).spec();
     let class = spec.ingress_class_name().unwrap_or("<none>");
     let ports = if spec.tls().is_empty() { "80" } else { "80, 443" };
-    Row::of([
-        ingress.name().into(),
+    vec![
         class.into(),
         hosts(spec.rules()).into(),
         addresses(Ingress::like(ingress).status().load_balancer().ingress()).into(),
         ports.into(),
-        Row::age(ingress, now),
-    ])
+    ]
 }
 
 fn hosts(rules: List<'_, IngressRule<'_>>) -> String {

@@ -32,7 +32,7 @@ pub static KIND: Kind = Kind {
         column("Parameters", "The object that holds the class's parameters."),
         age_column(),
     ],
-    row,
+    row: Some(row),
     generation: Generation::Spec,
     defaults,
     check,

@@ -9,11 +9,10 @@ use apimachinery::{
     validation::{Errors, Path, quoted},
     view::{View as _, networking::v1::IPAddress},
 };
-use jiff::Timestamp;
 
 use crate::meta::shown_in_full;
 use crate::strategy::{Kind, Scope};
-use crate::table::{Row, column, name_column};
+use crate::table::{Cell, column, name_column};
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -22,7 +21,7 @@ pub static KIND: Kind = Kind {
     short_names: &["ip"],
     scope: Scope::Cluster,
     columns: &[name_column(), column("ParentRef", "The object that has the address.")],
-    row,
+    cells,
     name_rule: canonical_address,
     check,
     check_update: |new, old, errors| {
@@ -51,7 +50,7 @@ pub(super) fn without_zeros(text: &str) -> Option<Ipv4Addr> {
     numbers.collect::<Option<Vec<String>>>()?.join(".").parse().ok()
 }
 
-fn row(address: &Object, _: Timestamp) -> Row {
+fn cells(address: &Object) -> Vec<Cell> {
     let parent = IPAddress::of(address).spec().parent_ref().present().map_or_else(
         || "<none>".to_owned(),
         |parent| {
@@ -62,7 +61,7 @@ fn row(address: &Object, _: Timestamp) -> Row {
             parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("/")
         },
     );
-    Row::of([address.name().into(), parent.into()])
+    vec![parent.into()]
 }
 
 fn check(address: &Object, errors: &mut Errors) {

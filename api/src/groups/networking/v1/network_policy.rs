@@ -12,11 +12,10 @@ use apimachinery::{
         networking::v1::{IPBlock, NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort, NetworkPolicyPortMut},
     },
 };
-use jiff::Timestamp;
 
 use super::cidr;
 use crate::strategy::{Generation, Kind};
-use crate::table::{Row, age_column, column, name_column, or_none};
+use crate::table::{Cell, age_column, column, name_column, or_none};
 use crate::warnings::Warnings;
 
 const TYPES: [&str; 2] = ["Ingress", "Egress"];
@@ -27,7 +26,7 @@ pub static KIND: Kind = Kind {
     plural: "networkpolicies",
     short_names: &["netpol"],
     columns: &[name_column(), column("Pod-Selector", "Labels of the pods the policy is for."), age_column()],
-    row,
+    cells,
     generation: Generation::Spec,
     defaults,
     check,
@@ -75,10 +74,10 @@ fn defaults(policy: &mut Struct) {
     }
 }
 
-fn row(policy: &Object, now: Timestamp) -> Row {
+fn cells(policy: &Object) -> Vec<Cell> {
     let selector = NetworkPolicy::of(policy).spec().pod_selector().as_node().and_then(LabelSelector::from_object);
     let selector = selector.map_or_default(|selector| selector.to_string());
-    Row::of([policy.name().into(), or_none(&selector), Row::age(policy, now)])
+    vec![or_none(&selector)]
 }
 
 fn check(policy: &Object, errors: &mut Errors) {

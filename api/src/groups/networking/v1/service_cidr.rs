@@ -6,12 +6,11 @@ use apimachinery::{
     validation::{Errors, Path, Value, quoted},
     view::{List, View as _, networking::v1::ServiceCIDR},
 };
-use jiff::Timestamp;
 
 use super::cidr;
 use crate::meta::{check_immutable, check_unchanged};
 use crate::strategy::{Kind, Scope, Subresource};
-use crate::table::{Row, age_column, column, name_column};
+use crate::table::{Cell, age_column, column, name_column};
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -20,7 +19,7 @@ pub static KIND: Kind = Kind {
     scope: Scope::Cluster,
     subresources: &[Subresource::status("ServiceCIDR")],
     columns: &[name_column(), column("CIDRs", "The ranges, at most one of each family."), age_column()],
-    row,
+    cells,
     check_create: check,
     check_update,
     ..Kind::BASE.for_type(&types::NETWORKING_V1_SERVICE_CIDR)
@@ -30,9 +29,9 @@ fn cidrs(range: &Object) -> List<'_, &str> {
     ServiceCIDR::of(range).spec().cidrs()
 }
 
-fn row(range: &Object, now: Timestamp) -> Row {
+fn cells(range: &Object) -> Vec<Cell> {
     let all = cidrs(range).to_vec();
-    Row::of([range.name().into(), all.join(",").into(), Row::age(range, now)])
+    vec![all.join(",").into()]
 }
 
 fn check(range: &Object, errors: &mut Errors) {

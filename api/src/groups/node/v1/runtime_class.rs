@@ -7,12 +7,11 @@ use apimachinery::{
     validation::{Errors, Path},
     view::{View as _, core::v1::Toleration, node::v1::RuntimeClass},
 };
-use jiff::Timestamp;
 
 use crate::groups::core::v1::pod_spec::{check_overhead, check_tolerations};
 use crate::meta::{check_labels, check_unchanged, shown_in_full};
 use crate::strategy::{Kind, Scope};
-use crate::table::{Row, age_column, column, name_column};
+use crate::table::{Cell, age_column, column, name_column};
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -20,7 +19,7 @@ pub static KIND: Kind = Kind {
     plural: "runtimeclasses",
     scope: Scope::Cluster,
     columns: &[name_column(), column("Handler", "The runtime handler."), age_column()],
-    row,
+    cells,
     create_on_update: true,
     unconditional_update: false,
     check,
@@ -35,8 +34,8 @@ pub static KIND: Kind = Kind {
     ..Kind::BASE.for_type(&types::NODE_V1_RUNTIME_CLASS)
 };
 
-fn row(class: &Object, now: Timestamp) -> Row {
-    Row::of([class.name().into(), RuntimeClass::of(class).handler().into(), Row::age(class, now)])
+fn cells(class: &Object) -> Vec<Cell> {
+    vec![RuntimeClass::of(class).handler().into()]
 }
 
 fn check(class: &Object, errors: &mut Errors) {

@@ -9,13 +9,12 @@ use apimachinery::{
     value::Node,
     view::{Any, View as _, policy::v1::PodDisruptionBudget},
 };
-use jiff::Timestamp;
 
 use crate::groups::conditions;
 use crate::groups::{apps::v1::check_count_or_percent, core::v1::pod_spec::check_not_negative};
 use crate::meta::{check_ratcheted, shown_in_full};
 use crate::strategy::{Generation, Kind, Subresource};
-use crate::table::{Cell, Row, age_column, column, integer, name_column};
+use crate::table::{Cell, age_column, column, integer, name_column};
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -30,7 +29,7 @@ pub static KIND: Kind = Kind {
         integer("Allowed Disruptions", "The number of disruptions that are allowed now."),
         age_column(),
     ],
-    row,
+    cells,
     // Kubernetes asks for no more than that the name fits into a path.
     name_rule: names::path_segment,
     generation: Generation::Spec,
@@ -40,20 +39,18 @@ pub static KIND: Kind = Kind {
     ..Kind::BASE.for_type(&types::POLICY_V1_POD_DISRUPTION_BUDGET)
 };
 
-fn row(budget: &Object, now: Timestamp) -> Row {
+fn cells(budget: &Object) -> Vec<Cell> {
     let spec = PodDisruptionBudget::of(budget).spec();
     let limit = |limit: Any<'_>| match limit.as_node() {
         Some(Node::Int(number)) => Cell::Str(number.to_string()),
         Some(Node::Str(text)) => Cell::Str(text.to_string()),
         _ => "N/A".into(),
     };
-    Row::of([
-        budget.name().into(),
+    vec![
         limit(spec.min_available()),
         limit(spec.max_unavailable()),
         PodDisruptionBudget::of(budget).status().disruptions_allowed().into(),
-        Row::age(budget, now),
-    ])
+    ]
 }
 
 fn check(budget: &Object, errors: &mut Errors) {

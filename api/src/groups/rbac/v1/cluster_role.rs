@@ -9,13 +9,13 @@ use apimachinery::{
 
 use super::rules::{self, Reach};
 use crate::strategy::{Kind, Scope};
+use crate::table::NAME_AND_CREATION;
 
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "clusterroles",
     scope: Scope::Cluster,
-    columns: rules::ROLE_COLUMNS,
-    row: rules::role_row,
+    columns: NAME_AND_CREATION,
     check: |role, errors| {
         rules::check_rules(role, Reach::Cluster, errors);
         let path = Path::Root.field("aggregationRule");

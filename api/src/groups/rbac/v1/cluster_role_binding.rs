@@ -10,7 +10,7 @@ pub static KIND: Kind = Kind {
     plural: "clusterrolebindings",
     scope: Scope::Cluster,
     columns: rules::BINDING_COLUMNS,
-    row: rules::binding_row,
+    cells: rules::binding_cells,
     defaults: rules::binding_defaults,
     check: |binding, errors| rules::check_binding(binding, &["ClusterRole"], errors),
     check_update: rules::check_binding_update,

@@ -9,7 +9,7 @@ use crate::strategy::Kind;
 pub static KIND: Kind = Kind {
     plural: "rolebindings",
     columns: rules::BINDING_COLUMNS,
-    row: rules::binding_row,
+    cells: rules::binding_cells,
     defaults: rules::binding_defaults,
     check: |binding, errors| rules::check_binding(binding, &["Role", "ClusterRole"], errors),
     check_update: rules::check_binding_update,

@@ -6,14 +6,13 @@ use apimachinery::{
     validation::{Errors, Path, Value},
     value::Struct,
     view::{
-        self, View as _,
+        View as _,
         rbac::v1::{PolicyRule, Role, RoleBinding, Subject},
     },
 };
-use jiff::Timestamp;
 
 use crate::strategy::Kind;
-use crate::table::{Cell, Column, Row, age_column, column, name_column, wide};
+use crate::table::{Cell, Column, age_column, column, name_column, wide};
 
 /// The group of these kinds, of roles and of users and groups as subjects.
 pub(super) const GROUP: &str = "rbac.authorization.k8s.io";
@@ -23,8 +22,6 @@ pub(super) const BASE: Kind =
     Kind { group: GROUP, name_rule: names::path_segment, create_on_update: true, ..Kind::BASE };
 
 /// Columns of roles.
-pub(super) const ROLE_COLUMNS: &[Column] =
-    &[name_column(), column("Created At", "When the server created the object, by the server's clock.")];
 
 /// Columns of bindings.
 pub(super) const BINDING_COLUMNS: &[Column] = &[
@@ -36,11 +33,7 @@ pub(super) const BINDING_COLUMNS: &[Column] = &[
     wide("ServiceAccounts", "The service accounts that it is granted to."),
 ];
 
-pub(super) fn role_row(role: &Object, _: Timestamp) -> Row {
-    Row::of([role.name().into(), view::metadata(role).creation_timestamp().text().into()])
-}
-
-pub(super) fn binding_row(binding: &Object, now: Timestamp) -> Row {
+pub(super) fn binding_cells(binding: &Object) -> Vec<Cell> {
     let role = RoleBinding::like(binding).role_ref();
     let subjects = RoleBinding::like(binding).subjects();
     let of_kind = |kind: &str| -> Cell {
@@ -51,14 +44,12 @@ pub(super) fn binding_row(binding: &Object, now: Timestamp) -> Row {
         let names: Vec<String> = subjects.iter().filter(|subject| subject.kind() == kind).map(named).collect();
         names.join(", ").into()
     };
-    Row::of([
-        binding.name().into(),
+    vec![
         Cell::Str(format!("{}/{}", role.kind(), role.name())),
-        Row::age(binding, now),
         of_kind("User"),
         of_kind("Group"),
         of_kind("ServiceAccount"),
-    ])
+    ]
 }
 
 /// Whether rules may name URLs: only roles for the whole cluster can.

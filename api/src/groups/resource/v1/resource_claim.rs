@@ -9,13 +9,12 @@ use apimachinery::{
         resource::v1::{ResourceClaim, ResourceClaimConsumerReference},
     },
 };
-use jiff::Timestamp;
 
 use super::{allocation, device_claim};
 use crate::groups::immutable;
 use crate::meta::check_immutable;
 use crate::strategy::{Kind, Subresource};
-use crate::table::{Row, age_column, column, name_column};
+use crate::table::{Cell, age_column, column, name_column};
 
 const CONSUMERS_MAX: usize = 256;
 
@@ -25,7 +24,7 @@ pub static KIND: Kind = Kind {
     plural: "resourceclaims",
     subresources: &[Subresource::status("ResourceClaim")],
     columns: &[name_column(), column("State", "Whether devices are allocated and reserved."), age_column()],
-    row,
+    cells,
     defaults: |claim| device_claim::defaults(&mut ResourceClaim::edit(claim).spec()),
     check_create: |claim, errors| device_claim::check(ResourceClaim::of(claim).spec(), &Path::SPEC, errors),
     check_update: immutable::check_spec,
@@ -38,7 +37,7 @@ fn consumers(claim: &Object) -> List<'_, ResourceClaimConsumerReference<'_>> {
     ResourceClaim::like(claim).status().reserved_for()
 }
 
-fn row(claim: &Object, now: Timestamp) -> Row {
+fn cells(claim: &Object) -> Vec<Cell> {
     let mut states: Vec<&str> = Vec::new();
     if claim.is_deleting() {
         states.push("deleted");
@@ -53,7 +52,7 @@ fn row(claim: &Object, now: Timestamp) -> Row {
             states.push("reserved");
         }
     }
-    Row::of([claim.name().into(), states.join(",").into(), Row::age(claim, now)])
+    vec![states.join(",").into()]
 }
 
 fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {

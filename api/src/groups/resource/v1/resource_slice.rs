@@ -10,14 +10,13 @@ use apimachinery::{
         resource::v1::{Device, ResourceSlice, ResourceSliceSpec},
     },
 };
-use jiff::Timestamp;
 
 use super::device_claim::check_distinct;
 use super::{device, sharing};
 use crate::groups::immutable;
 use crate::meta::check_unchanged;
 use crate::strategy::{Generation, Kind, Scope, SelectableField, field_paths};
-use crate::table::{Row, age_column, column, name_column};
+use crate::table::{Cell, age_column, column, name_column};
 
 /// Half as many if there is more to them.
 const DEVICES_MAX: usize = 128;
@@ -43,22 +42,16 @@ pub static KIND: Kind = Kind {
         column("Pool", "The pool the devices are in."),
         age_column(),
     ],
-    row,
+    cells,
     generation: Generation::Spec,
     check,
     check_update,
     ..Kind::BASE.for_type(&types::RESOURCE_V1_RESOURCE_SLICE)
 };
 
-fn row(slice: &Object, now: Timestamp) -> Row {
+fn cells(slice: &Object) -> Vec<Cell> {
     let spec = ResourceSlice::like(slice).spec();
-    Row::of([
-        slice.name().into(),
-        spec.node_name().unwrap_or_default().into(),
-        spec.driver().into(),
-        spec.pool().name().into(),
-        Row::age(slice, now),
-    ])
+    vec![spec.node_name().unwrap_or_default().into(), spec.driver().into(), spec.pool().name().into()]
 }
 
 fn check(slice: &Object, errors: &mut Errors) {

@@ -6,12 +6,11 @@ use apimachinery::{
     validation::{Errors, Path},
     view::{View as _, scheduling::v1::PriorityClass},
 };
-use jiff::Timestamp;
 
 use crate::groups::core::v1::pod_spec::check_choice;
 use crate::meta::check_unchanged;
 use crate::strategy::{Generation, Kind, Scope};
-use crate::table::{Cell, Row, age_column, boolean, column, integer, name_column};
+use crate::table::{Cell, age_column, boolean, column, integer, name_column};
 
 /// Names with this prefix are the system's.
 const SYSTEM_PREFIX: &str = "system-";
@@ -34,7 +33,7 @@ pub static KIND: Kind = Kind {
         age_column(),
         column("PreemptionPolicy", "Whether pods of the class preempt pods of lower priority."),
     ],
-    row,
+    cells,
     generation: Generation::Constant,
     undeletable: |name| {
         let system = SYSTEM.iter().any(|(known, _)| *known == name);
@@ -48,15 +47,9 @@ pub static KIND: Kind = Kind {
     ..Kind::BASE.for_type(&types::SCHEDULING_V1_PRIORITY_CLASS)
 };
 
-fn row(object: &Object, now: Timestamp) -> Row {
+fn cells(object: &Object) -> Vec<Cell> {
     let class = PriorityClass::of(object);
-    Row::of([
-        object.name().into(),
-        class.value().into(),
-        Cell::Bool(class.global_default()),
-        Row::age(object, now),
-        class.preemption_policy().unwrap_or_default().into(),
-    ])
+    vec![class.value().into(), Cell::Bool(class.global_default()), class.preemption_policy().unwrap_or_default().into()]
 }
 
 /// Why a class with the system's prefix is none of the system's.

@@ -10,11 +10,10 @@ use apimachinery::{
         storage::v1::{CSIDriver, TokenRequest},
     },
 };
-use jiff::Timestamp;
 
 use crate::meta::{check_immutable, check_unchanged};
 use crate::strategy::{Generation, Kind, Scope};
-use crate::table::{Row, age_column, boolean, column, name_column};
+use crate::table::{Cell, age_column, boolean, column, name_column};
 use crate::warnings::Warnings;
 
 const SECONDS_MIN: i64 = 10 * 60;
@@ -37,7 +36,7 @@ pub static KIND: Kind = Kind {
         column("Modes", "The supported volume lifecycle modes."),
         age_column(),
     ],
-    row,
+    cells,
     generation: Generation::SpecChanges,
     unconditional_update: false,
     defaults,
@@ -78,23 +77,21 @@ fn defaults(driver: &mut Struct) {
     }
 }
 
-fn row(driver: &Object, now: Timestamp) -> Row {
+fn cells(driver: &Object) -> Vec<Cell> {
     let spec = CSIDriver::of(driver).spec();
     let list = |all: Vec<&str>, absent: &str| {
         if all.is_empty() { absent.to_owned() } else { all.join(",") }
     };
     let audiences = spec.token_requests().iter().map(TokenRequest::audience).collect();
     let modes = spec.volume_lifecycle_modes().to_vec();
-    Row::of([
-        driver.name().into(),
+    vec![
         spec.attach_required().unwrap_or(true).into(),
         spec.pod_info_on_mount().unwrap_or(false).into(),
         spec.storage_capacity().unwrap_or(false).into(),
         list(audiences, "<unset>").into(),
         spec.requires_republish().unwrap_or(false).into(),
         list(modes, "<none>").into(),
-        Row::age(driver, now),
-    ])
+    ]
 }
 
 fn check(driver: &Object, errors: &mut Errors) {

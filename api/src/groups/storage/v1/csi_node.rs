@@ -10,10 +10,9 @@ use apimachinery::{
         storage::v1::{CSINode, CSINodeDriver},
     },
 };
-use jiff::Timestamp;
 
 use crate::strategy::{Kind, Scope};
-use crate::table::{Row, age_column, integer, name_column};
+use crate::table::{Cell, age_column, integer, name_column};
 
 const NODE_ID_MAX: usize = 256;
 
@@ -24,7 +23,7 @@ pub static KIND: Kind = Kind {
     scope: Scope::Cluster,
     returns_deleted: true,
     columns: &[name_column(), integer("Drivers", "How many drivers run on the node."), age_column()],
-    row,
+    cells,
     unconditional_update: false,
     // The status belongs to a feature that is off.
     on_create: |node| CSINode::edit(node).status().unset(),
@@ -38,9 +37,8 @@ fn drivers(node: &Object) -> List<'_, CSINodeDriver<'_>> {
     CSINode::of(node).spec().drivers()
 }
 
-fn row(node: &Object, now: Timestamp) -> Row {
-    let count = i64::try_from(drivers(node).len()).unwrap_or(i64::MAX);
-    Row::of([node.name().into(), count.into(), Row::age(node, now)])
+fn cells(node: &Object) -> Vec<Cell> {
+    vec![drivers(node).len().into()]
 }
 
 fn check(node: &Object, errors: &mut Errors) {

@@ -9,11 +9,10 @@ use apimachinery::{
     validation::{Errors, Path, Value},
     view::{View as _, storage::v1::CSIStorageCapacity},
 };
-use jiff::Timestamp;
 
 use crate::meta::{check_immutable, check_unchanged};
 use crate::strategy::Kind;
-use crate::table::{Row, column, name_column};
+use crate::table::{Cell, column, name_column};
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -24,7 +23,7 @@ pub static KIND: Kind = Kind {
         column("StorageClassName", "The storage class."),
         column("Capacity", "The remaining capacity."),
     ],
-    row,
+    cells,
     unconditional_update: false,
     check,
     check_update: |new, old, errors| {
@@ -44,12 +43,12 @@ pub static KIND: Kind = Kind {
     ..Kind::BASE.for_type(&types::STORAGE_V1_CSI_STORAGE_CAPACITY)
 };
 
-fn row(capacity: &Object, _: Timestamp) -> Row {
+fn cells(capacity: &Object) -> Vec<Cell> {
     let amount = match CSIStorageCapacity::of(capacity).capacity().text() {
         "" => "<unset>",
         amount => amount,
     };
-    Row::of([capacity.name().into(), CSIStorageCapacity::of(capacity).storage_class_name().into(), amount.into()])
+    vec![CSIStorageCapacity::of(capacity).storage_class_name().into(), amount.into()]
 }
 
 fn check(capacity: &Object, errors: &mut Errors) {

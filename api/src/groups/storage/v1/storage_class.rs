@@ -30,7 +30,7 @@ pub static KIND: Kind = Kind {
         column("AllowVolumeExpansion", "Whether volumes can grow."),
         age_column(),
     ],
-    row,
+    row: Some(row),
     defaults: |class| {
         let mut class = StorageClass::edit(class);
         class.reclaim_policy().set_default("Delete");

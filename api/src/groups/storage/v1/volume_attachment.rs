@@ -7,12 +7,11 @@ use apimachinery::{
     validation::{Errors, Path},
     view::{View as _, core::v1::PersistentVolumeSpec, storage::v1::VolumeAttachment},
 };
-use jiff::Timestamp;
 
 use crate::groups::core::v1::{persistent_volume, persistent_volume_claim};
 use crate::meta::{check_ratcheted, shown_in_full};
 use crate::strategy::{Kind, Scope, Subresource};
-use crate::table::{Column, Row, age_column, boolean, column, name_column};
+use crate::table::{Cell, Column, age_column, boolean, column, name_column};
 
 const ERROR_MAX: usize = 1024;
 const METADATA_MAX: usize = 256 * 1024;
@@ -32,7 +31,7 @@ pub static KIND: Kind = Kind {
         boolean("Attached", "Whether the volume is attached."),
         age_column(),
     ],
-    row,
+    cells,
     unconditional_update: false,
     check,
     check_update: |new, old, errors| {
@@ -45,16 +44,14 @@ pub static KIND: Kind = Kind {
     ..Kind::BASE.for_type(&types::STORAGE_V1_VOLUME_ATTACHMENT)
 };
 
-fn row(attachment: &Object, now: Timestamp) -> Row {
+fn cells(attachment: &Object) -> Vec<Cell> {
     let spec = VolumeAttachment::of(attachment).spec();
-    Row::of([
-        attachment.name().into(),
+    vec![
         spec.attacher().into(),
         spec.source().persistent_volume_name().unwrap_or_default().into(),
         spec.node_name().into(),
         VolumeAttachment::of(attachment).status().attached().into(),
-        Row::age(attachment, now),
-    ])
+    ]
 }
 
 fn check(attachment: &Object, errors: &mut Errors) {

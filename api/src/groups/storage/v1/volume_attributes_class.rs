@@ -7,11 +7,10 @@ use apimachinery::{
     validation::{Errors, Path},
     view::{View as _, storage::v1::VolumeAttributesClass},
 };
-use jiff::Timestamp;
 
 use super::parameters;
 use crate::strategy::{Kind, Scope};
-use crate::table::{Row, age_column, column, name_column};
+use crate::table::{Cell, age_column, column, name_column};
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -21,14 +20,14 @@ pub static KIND: Kind = Kind {
     scope: Scope::Cluster,
     returns_deleted: true,
     columns: &[name_column(), column("DriverName", "The driver that the attributes apply to."), age_column()],
-    row,
+    cells,
     check,
     check_update,
     ..Kind::BASE.for_type(&types::STORAGE_V1_VOLUME_ATTRIBUTES_CLASS)
 };
 
-fn row(class: &Object, now: Timestamp) -> Row {
-    Row::of([class.name().into(), VolumeAttributesClass::of(class).driver_name().into(), Row::age(class, now)])
+fn cells(class: &Object) -> Vec<Cell> {
+    vec![VolumeAttributesClass::of(class).driver_name().into()]
 }
 
 fn check(class: &Object, errors: &mut Errors) {

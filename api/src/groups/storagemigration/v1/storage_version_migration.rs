@@ -10,7 +10,7 @@ use apimachinery::{
 
 use crate::groups::immutable;
 use crate::strategy::{Kind, Scope, Subresource};
-use crate::table::{Row, column, name_column};
+use crate::table::{Cell, column, name_column};
 
 /// How a migration ends.
 const ENDS: [&str; 2] = ["Succeeded", "Failed"];
@@ -22,18 +22,18 @@ pub static KIND: Kind = Kind {
     scope: Scope::Cluster,
     subresources: &[Subresource::status("StorageVersionMigration")],
     columns: &[name_column(), column("Resource", "The resource to migrate."), column("Status", "How far it has come.")],
-    row,
+    cells,
     check,
     check_update: immutable::check_spec,
     check_status_update,
     ..Kind::BASE.for_type(&types::STORAGEMIGRATION_V1_STORAGE_VERSION_MIGRATION)
 };
 
-fn row(migration: &Object, _now: jiff::Timestamp) -> Row {
+fn cells(migration: &Object) -> Vec<Cell> {
     let resource = StorageVersionMigration::of(migration).spec().resource();
     let name = format!("{}.{}", resource.resource(), resource.group());
     let status = ENDS.into_iter().chain(["Running"]).find(|condition| is_true(migration, condition));
-    Row::of([migration.name().into(), name.trim_end_matches('.').into(), status.unwrap_or("Unknown").into()])
+    vec![name.trim_end_matches('.').into(), status.unwrap_or("Unknown").into()]
 }
 
 fn check(migration: &Object, errors: &mut Errors) {
