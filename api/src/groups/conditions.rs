@@ -19,7 +19,7 @@ pub(super) fn check(object: &Object, errors: &mut Errors) {
 /// Checks a list of standard conditions, wherever it is.
 pub(super) fn check_list(conditions: List<'_, Condition<'_>>, path: &Path<'_>, errors: &mut Errors) {
     let mut seen = std::collections::HashSet::new();
-    for (path, condition) in path.items(conditions.iter()) {
+    for (path, condition) in path.items(conditions) {
         if !seen.insert(condition.type_()) {
             errors.duplicate(&path.field("type"), condition.type_());
         }

@@ -43,9 +43,7 @@ pub(super) fn check(resources: MatchResources<'_>, path: &Path<'_>, errors: &mut
     for (field, rules) in
         [("resourceRules", resources.resource_rules()), ("excludeResourceRules", resources.exclude_resource_rules())]
     {
-        for (index, rule) in rules.iter().enumerate() {
-            let path = path.field(field);
-            let path = path.index(index);
+        for (path, rule) in path.field(field).items(rules) {
             let resource_names = rule.resource_names();
             for (index, name) in resource_names.iter().enumerate() {
                 let path = path.field("resourceNames");
@@ -87,12 +85,12 @@ pub(super) fn check_rule(rule: RuleWithOperations<'_>, path: &Path<'_>, errors: 
             let detail = format!("if '*' is present, must not specify other {others}");
             errors.invalid(&path, items.shown(), detail);
         }
-        for (index, item) in items.iter().enumerate() {
+        for (path, item) in path.items(items) {
             match field {
                 "operations" if !OPERATIONS.contains(&item) => {
-                    errors.not_supported(&path.index(index), item, &OPERATIONS);
+                    errors.not_supported(&path, item, &OPERATIONS);
                 }
-                "apiVersions" if item.is_empty() => errors.required(&path.index(index), ""),
+                "apiVersions" if item.is_empty() => errors.required(&path, ""),
                 _ => {}
             }
         }

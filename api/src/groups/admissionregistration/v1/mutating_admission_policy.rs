@@ -46,8 +46,8 @@ fn check(object: &Object, errors: &mut Errors) {
     if mutations.is_empty() {
         errors.required(&path.field("mutations"), "mutations must contain at least one item");
     }
-    for (index, mutation) in mutations.iter().enumerate() {
-        check_mutation(mutation, &compiler, &path.field("mutations").index(index), errors);
+    for (path, mutation) in path.field("mutations").items(mutations) {
+        check_mutation(mutation, &compiler, &path, errors);
     }
     let reinvocation = spec.reinvocation_policy();
     check_choice(reinvocation, &["IfNeeded", "Never"], &path.field("reinvocationPolicy"), errors);

@@ -61,9 +61,7 @@ pub(super) fn check(policy: &Object, errors: &mut Errors) -> Compiler {
     }
     let conditions = spec.match_conditions();
     match_resources::check_conditions(conditions, &compiler, &path.field("matchConditions"), errors);
-    for (index, variable) in spec.variables().iter().enumerate() {
-        let path = path.field("variables");
-        let path = path.index(index);
+    for (path, variable) in path.field("variables").items(spec.variables()) {
         let name = variable.name();
         if name.trim().is_empty() {
             errors.required(&path.field("name"), "name is not specified");

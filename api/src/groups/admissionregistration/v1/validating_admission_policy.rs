@@ -55,8 +55,8 @@ fn check(object: &Object, errors: &mut Errors) {
             errors.required(&path.field(field), detail);
         }
     }
-    for (index, validation) in validations.iter().enumerate() {
-        check_validation(validation, &compiler, &path.field("validations").index(index), errors);
+    for (path, validation) in path.field("validations").items(validations) {
+        check_validation(validation, &compiler, &path, errors);
     }
     let path = path.field("auditAnnotations");
     if annotations.len() > ANNOTATIONS_MAX {
@@ -118,7 +118,7 @@ fn check_status(object: &Object, errors: &mut Errors) {
     let path = Path::STATUS.field("typeChecking");
     let path = path.field("expressionWarnings");
     let warnings = ValidatingAdmissionPolicy::of(object).status().type_checking().expression_warnings();
-    for (path, warning) in path.items(warnings.iter()) {
+    for (path, warning) in path.items(warnings) {
         errors.check_not_empty(&path.field("warning"), warning.warning());
         errors.check_required(&path.field("fieldRef"), warning.field_ref().trim(), field_ref_problems);
     }

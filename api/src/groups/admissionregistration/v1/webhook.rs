@@ -75,8 +75,8 @@ pub(super) fn check(configuration: &Object, errors: &mut Errors) {
 
 fn check_one(webhook: MutatingWebhook<'_>, path: &Path<'_>, errors: &mut Errors) {
     names::check_fully_qualified_name(webhook.name(), &path.field("name"), errors);
-    for (index, rule) in webhook.rules().iter().enumerate() {
-        match_resources::check_rule(rule, &path.field("rules").index(index), errors);
+    for (path, rule) in path.field("rules").items(webhook.rules()) {
+        match_resources::check_rule(rule, &path, errors);
     }
     for (field, value, choices) in [
         ("failurePolicy", webhook.failure_policy(), &["Fail", "Ignore"]),

@@ -49,8 +49,8 @@ pub static KIND: Kind = Kind {
     check,
     check_status_update: |new, _, errors| {
         let path = Path::STATUS.field("conditions");
-        for (index, condition) in APIService::of(new).status().conditions().iter().enumerate() {
-            errors.check_one_of(&path.index(index).field("status"), condition.status(), &["True", "False", "Unknown"]);
+        for (path, condition) in path.items(APIService::of(new).status().conditions()) {
+            errors.check_one_of(&path.field("status"), condition.status(), &["True", "False", "Unknown"]);
         }
     },
     ..Kind::BASE.for_type(&types::APIREGISTRATION_V1_API_SERVICE)

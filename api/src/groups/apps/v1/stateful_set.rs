@@ -65,9 +65,8 @@ fn warnings(set: &Object, warnings: &mut Warnings) {
     let spec = StatefulSet::of(set).spec();
     pod_template::warnings(set, warnings);
     let path = Path::SPEC;
-    for (index, claim) in spec.volume_claim_templates().iter().enumerate() {
-        let path = path.field("volumeClaimTemplates");
-        persistent_volume_claim::spec_warnings(claim.spec(), &path.index(index).field("spec"), warnings);
+    for (path, claim) in path.field("volumeClaimTemplates").items(spec.volume_claim_templates()) {
+        persistent_volume_claim::spec_warnings(claim.spec(), &path.field("spec"), warnings);
     }
     if spec.revision_history_limit().is_some_and(|limit| limit < 0) {
         let why = "a negative value retains all historical revisions; a value >= 0 is recommended";
@@ -159,8 +158,8 @@ fn template_with_claims(spec: StatefulSetSpec<'_>) -> Option<Struct> {
 /// Claims never change, so only new ones are checked.
 fn check_create(set: &Object, errors: &mut Errors) {
     let path = Path::SPEC.field("volumeClaimTemplates");
-    for (index, claim) in StatefulSet::of(set).spec().volume_claim_templates().iter().enumerate() {
-        persistent_volume_claim::check_spec(claim.spec(), &path.index(index).field("spec"), errors);
+    for (path, claim) in path.items(StatefulSet::of(set).spec().volume_claim_templates()) {
+        persistent_volume_claim::check_spec(claim.spec(), &path.field("spec"), errors);
     }
 }
 

@@ -87,9 +87,7 @@ fn check_selector(
         let detail = format!("when {path} is specified, requirements or rawSelector is required");
         errors.required(&path.field("requirements"), detail);
     }
-    for (index, requirement) in requirements.iter().enumerate() {
-        let path = path.field("requirements");
-        let path = path.index(index);
+    for (path, requirement) in path.field("requirements").items(requirements) {
         let (key, values) = (requirement.key(), requirement.values());
         if let Some(requirement) = requirement.as_node() {
             selector::check_values(requirement, &path, errors);
@@ -99,9 +97,9 @@ fn check_selector(
             None if key.is_empty() => errors.required(&path.field("key"), "must be specified"),
             None => {}
         }
-        for (index, value) in values.iter().enumerate() {
+        for (path, value) in path.field("values").items(values) {
             let problems = value_rule.map_or_default(|rule| rule(value));
-            errors.invalid_each(&path.field("values").index(index), value, problems);
+            errors.invalid_each(&path, value, problems);
         }
     }
 }

@@ -114,8 +114,8 @@ fn check(request: &Object, errors: &mut Errors) {
     if usages.is_empty() {
         errors.required(&list, "");
     }
-    for (index, usage) in usages.iter().enumerate() {
-        errors.check_one_of(&list.index(index), usage, &USAGES);
+    for (path, usage) in list.items(usages) {
+        errors.check_one_of(&path, usage, &USAGES);
     }
     for (index, usage) in usages.iter().enumerate() {
         if usages.iter().take(index).any(|before| before == usage) {

@@ -78,8 +78,7 @@ fn summarize(first: &[String], count: usize) -> String {
 
 fn check(endpoints: &Object, errors: &mut Errors) {
     let root = Path::Root.field("subsets");
-    for (index, subset) in Endpoints::of(endpoints).subsets().iter().enumerate() {
-        let path = root.index(index);
+    for (path, subset) in root.items(Endpoints::of(endpoints).subsets()) {
         if subset.addresses().is_empty() && subset.not_ready_addresses().is_empty() {
             errors.required(&path, "must specify `addresses` or `notReadyAddresses`");
         }
@@ -87,13 +86,13 @@ fn check(endpoints: &Object, errors: &mut Errors) {
             [("addresses", subset.addresses()), ("notReadyAddresses", subset.not_ready_addresses())]
         {
             let path = path.field(list);
-            for (index, address) in addresses.iter().enumerate() {
-                check_address(address, &path.index(index), errors);
+            for (path, address) in path.items(addresses) {
+                check_address(address, &path, errors);
             }
         }
         let ports = subset.ports();
-        for (index, port) in ports.iter().enumerate() {
-            check_port(port, ports.len() > 1, &path.field("ports").index(index), errors);
+        for (path, port) in path.field("ports").items(ports) {
+            check_port(port, ports.len() > 1, &path, errors);
         }
     }
 }

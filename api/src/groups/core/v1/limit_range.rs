@@ -53,7 +53,7 @@ fn fill(from: Option<Map>, to: &mut Place<'_>) {
 fn check(limits: &Object, errors: &mut Errors) {
     let path = Path::SPEC.field("limits");
     let mut seen: Vec<&str> = Vec::new();
-    for (path, item) in path.items(LimitRange::of(limits).spec().limits().iter()) {
+    for (path, item) in path.items(LimitRange::of(limits).spec().limits()) {
         let kind = item.type_();
         check_type(kind, &path.field("type"), errors);
         if seen.contains(&kind) {

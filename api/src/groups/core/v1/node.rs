@@ -74,8 +74,8 @@ fn warnings(node: &Object, warnings: &mut Warnings) {
     if !spec.external_id().is_empty() {
         warnings.at(&path.field("externalID"), "this field is deprecated, and is unused by Kubernetes");
     }
-    for (index, range) in spec.pod_cidrs().iter().enumerate() {
-        warnings.cidr(range, &path.field("podCIDRs").index(index));
+    for (path, range) in path.field("podCIDRs").items(spec.pod_cidrs()) {
+        warnings.cidr(range, &path);
     }
 }
 
@@ -220,8 +220,7 @@ fn check_declared_features(node: &Object, errors: &mut Errors) {
     let list = status.field("declaredFeatures");
 
     let mut previous = None;
-    for (index, name) in Node::of(node).status().declared_features().iter().enumerate() {
-        let path = list.index(index);
+    for (path, name) in list.items(Node::of(node).status().declared_features()) {
         errors.check_length(&path, name.len(), names::SUBDOMAIN_MAX);
         if !name.starts_with(char::is_uppercase) || !name.split('/').all(is_segment) {
             errors.invalid(&path, name, "must have the form MyFeature or MyFeature/mySubFeature");
@@ -235,7 +234,7 @@ fn check_declared_features(node: &Object, errors: &mut Errors) {
 
 fn check_taints(taints: List<'_, Taint<'_>>, path: &Path<'_>, errors: &mut Errors) {
     let mut seen: Vec<(&str, &str)> = Vec::new();
-    for (path, taint) in path.items(taints.iter()) {
+    for (path, taint) in path.items(taints) {
         let (key, value, effect) = (taint.key(), taint.value(), taint.effect());
         errors.check(&path.field("key"), key, names::qualified_name);
         let problems = names::label_value(value);

@@ -137,7 +137,7 @@ fn check_hostname_override(spec: PodSpec<'_>, path: &Path<'_>, errors: &mut Erro
 }
 
 fn check_host_aliases(aliases: List<'_, HostAlias<'_>>, path: &Path<'_>, errors: &mut Errors) {
-    for (path, alias) in path.items(aliases.iter()) {
+    for (path, alias) in path.items(aliases) {
         errors.check(&path.field("ip"), alias.ip(), names::ip);
         errors.check_each(&path.field("hostnames"), alias.hostnames().iter(), names::dns1123_subdomain);
     }
@@ -176,9 +176,9 @@ fn check_dns(spec: PodSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
         let domain = search.trim_suffix('.');
         errors.check(&searches_path.index(index), domain, names::search_domain);
     }
-    for (index, option) in config.options().iter().enumerate() {
+    for (path, option) in path.field("options").items(config.options()) {
         if option.name().is_empty() {
-            errors.required(&path.field("options").index(index), "must not be empty");
+            errors.required(&path, "must not be empty");
         }
     }
 }

@@ -65,10 +65,9 @@ fn warnings(slice: &Object, warnings: &mut Warnings) {
         warnings.at(&Path::Root.field("addressType"), "FQDN endpoints are deprecated");
     }
     let path = Path::Root.field("endpoints");
-    for (index, endpoint) in view.endpoints().iter().enumerate() {
-        let path = path.index(index);
-        for (index, address) in endpoint.addresses().iter().enumerate() {
-            warnings.ip(address, &path.field("addresses").index(index));
+    for (path, endpoint) in path.items(view.endpoints()) {
+        for (path, address) in path.field("addresses").items(endpoint.addresses()) {
+            warnings.ip(address, &path);
         }
     }
 }
@@ -121,7 +120,7 @@ fn check_ports(ports: List<'_, EndpointPort<'_>>, path: &Path<'_>, errors: &mut 
         return;
     }
     let mut seen = std::collections::BTreeSet::new();
-    for (path, port) in path.items(ports.iter()) {
+    for (path, port) in path.items(ports) {
         let name = port.name().unwrap_or_default();
         errors.check_unless_empty(&path.field("name"), name, names::dns1123_label);
         if !seen.insert(name) {

@@ -91,8 +91,8 @@ fn check(schema: &Object, errors: &mut Errors) {
     } else {
         errors.check(&level_path.field("name"), level, names::dns1123_subdomain);
     }
-    for (index, rule) in spec.rules().iter().enumerate() {
-        rules::check(rule, &path.field("rules").index(index), errors);
+    for (path, rule) in path.field("rules").items(spec.rules()) {
+        rules::check(rule, &path, errors);
     }
     conditions::check(schema, errors);
     fixed::check(schema, &fixed::SCHEMAS, errors);

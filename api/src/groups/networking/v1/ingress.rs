@@ -115,7 +115,7 @@ fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
     let stored = Ingress::like(old).status().load_balancer().ingress();
     let path = Path::STATUS.field("loadBalancer");
     let path = path.field("ingress");
-    for (path, point) in path.items(Ingress::like(new).status().load_balancer().ingress().iter()) {
+    for (path, point) in path.items(Ingress::like(new).status().load_balancer().ingress()) {
         let (ip, host) = (point.ip(), point.hostname());
         if !stored.iter().any(|stored| stored.ip() == ip) {
             errors.check_unless_empty(&path.field("ip"), ip, names::ip);

@@ -37,21 +37,20 @@ pub static KIND: Kind = Kind {
 fn warnings(policy: &Object, warnings: &mut Warnings) {
     let spec = NetworkPolicy::of(policy).spec();
     let path = Path::SPEC;
-    for (index, rule) in spec.ingress().iter().enumerate() {
-        peer_warnings(rule.from(), &path.field("ingress").index(index).field("from"), warnings);
+    for (path, rule) in path.field("ingress").items(spec.ingress()) {
+        peer_warnings(rule.from(), &path.field("from"), warnings);
     }
-    for (index, rule) in spec.egress().iter().enumerate() {
-        peer_warnings(rule.to(), &path.field("egress").index(index).field("to"), warnings);
+    for (path, rule) in path.field("egress").items(spec.egress()) {
+        peer_warnings(rule.to(), &path.field("to"), warnings);
     }
 }
 
 fn peer_warnings(peers: List<'_, NetworkPolicyPeer<'_>>, path: &Path<'_>, warnings: &mut Warnings) {
-    for (index, peer) in peers.iter().enumerate() {
-        let path = path.index(index);
+    for (path, peer) in path.items(peers) {
         let path = path.field("ipBlock");
         warnings.cidr(peer.ip_block().cidr(), &path.field("cidr"));
-        for (index, range) in peer.ip_block().except().iter().enumerate() {
-            warnings.cidr(range, &path.field("except").index(index));
+        for (path, range) in path.field("except").items(peer.ip_block().except()) {
+            warnings.cidr(range, &path);
         }
     }
 }
@@ -84,19 +83,19 @@ fn check(policy: &Object, errors: &mut Errors) {
     let spec = NetworkPolicy::of(policy).spec();
     let path = Path::SPEC;
     selector::check_object(spec.pod_selector().as_node(), &path.field("podSelector"), errors);
-    for (index, rule) in spec.ingress().iter().enumerate() {
-        check_rule(rule.ports(), rule.from(), "from", &path.field("ingress").index(index), errors);
+    for (path, rule) in path.field("ingress").items(spec.ingress()) {
+        check_rule(rule.ports(), rule.from(), "from", &path, errors);
     }
-    for (index, rule) in spec.egress().iter().enumerate() {
-        check_rule(rule.ports(), rule.to(), "to", &path.field("egress").index(index), errors);
+    for (path, rule) in path.field("egress").items(spec.egress()) {
+        check_rule(rule.ports(), rule.to(), "to", &path, errors);
     }
     let (path, given) = (path.field("policyTypes"), spec.policy_types());
     if given.len() > TYPES.len() {
         errors.invalid(&path, spec.policy_types().shown(), "may not specify more than two policyTypes");
         return;
     }
-    for (index, kind) in given.iter().enumerate() {
-        errors.check_one_of(&path.index(index), kind, &TYPES);
+    for (path, kind) in path.items(given) {
+        errors.check_one_of(&path, kind, &TYPES);
     }
 }
 
@@ -107,11 +106,11 @@ fn check_rule(
     path: &Path<'_>,
     errors: &mut Errors,
 ) {
-    for (index, port) in ports.iter().enumerate() {
-        check_port(port, &path.field("ports").index(index), errors);
+    for (path, port) in path.field("ports").items(ports) {
+        check_port(port, &path, errors);
     }
-    for (index, peer) in peers.iter().enumerate() {
-        check_peer(peer, &path.field(peers_field).index(index), errors);
+    for (path, peer) in path.field(peers_field).items(peers) {
+        check_peer(peer, &path, errors);
     }
 }
 
@@ -162,9 +161,7 @@ fn check_block(block: IPBlock<'_>, path: &Path<'_>, errors: &mut Errors) {
         return;
     }
     let Some(range) = cidr::check(range, &path.field("cidr"), errors) else { return };
-    for (index, text) in block.except().iter().enumerate() {
-        let path = path.field("except");
-        let path = path.index(index);
+    for (path, text) in path.field("except").items(block.except()) {
         if let Some(except) = cidr::check(text, &path, errors)
             && !range.strictly_contains(except)
         {

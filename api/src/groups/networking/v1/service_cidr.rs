@@ -47,7 +47,7 @@ fn check(range: &Object, errors: &mut Errors) {
         return;
     }
     let mut read = Vec::new();
-    for (path, text) in path.items(given.iter()) {
+    for (path, text) in path.items(given) {
         let Some(cidr) = cidr::check(text, &path, errors) else { continue };
         if cidr == cidr.network() && cidr.to_string() != text {
             errors.invalid(&path, text, format!("must be in canonical form ({})", quoted(&cidr.to_string())));

@@ -25,11 +25,11 @@ pub static KIND: Kind = Kind {
         if rule.is_set() && selectors.is_empty() {
             errors.required(&path, "at least one clusterRoleSelector required if aggregationRule is non-nil");
         }
-        for (index, selector) in selectors.iter().enumerate() {
+        for (path, selector) in path.items(selectors) {
             let known = errors.len();
-            selector::check_object(selector.as_node(), &path.index(index), errors);
+            selector::check_object(selector.as_node(), &path, errors);
             if errors.len() > known {
-                errors.invalid(&path.index(index), Value::text("null"), "invalid label selector.");
+                errors.invalid(&path, Value::text("null"), "invalid label selector.");
             }
         }
     },

@@ -61,8 +61,8 @@ pub(super) enum Reach {
 
 pub(super) fn check_rules(role: &Object, reach: Reach, errors: &mut Errors) {
     let path = Path::Root.field("rules");
-    for (index, rule) in Role::like(role).rules().iter().enumerate() {
-        check_rule(rule, reach, &path.index(index), errors);
+    for (path, rule) in path.items(Role::like(role).rules()) {
+        check_rule(rule, reach, &path, errors);
     }
 }
 
@@ -110,8 +110,8 @@ pub(super) fn check_binding(binding: &Object, kinds: &[&str], errors: &mut Error
     errors.check_one_of(&path.field("apiGroup"), role.api_group(), &[GROUP]);
     errors.check_one_of(&path.field("kind"), role.kind(), kinds);
     errors.check_required(&path.field("name"), role.name(), names::path_segment);
-    for (index, subject) in RoleBinding::like(binding).subjects().iter().enumerate() {
-        check_subject(subject, binding.namespace().is_empty(), &root.field("subjects").index(index), errors);
+    for (path, subject) in root.field("subjects").items(RoleBinding::like(binding).subjects()) {
+        check_subject(subject, binding.namespace().is_empty(), &path, errors);
     }
 }
 

@@ -36,8 +36,7 @@ pub(super) fn check(
     let devices = path.field("devices");
     let results = devices.field("results");
     errors.check_count(&results, allocation.devices().results().len(), RESULTS_MAX);
-    for (index, result) in allocation.devices().results().iter().enumerate() {
-        let path = results.index(index);
+    for (path, result) in results.items(allocation.devices().results()) {
         if !device_claim::is_request(result.request(), requests) {
             let detail =
                 "must be the name of a request in the claim or the name of a request and a subrequest separated by '/'";
@@ -112,7 +111,7 @@ pub(super) fn check_device_statuses(new: &Object, old: &Object, errors: &mut Err
     }
 
     let mut seen = std::collections::HashSet::new();
-    for (path, device) in path.items(devices.iter()) {
+    for (path, device) in path.items(devices) {
         if !seen.insert(identity(device)) {
             errors.duplicate(&path, device.device());
         }
@@ -141,10 +140,10 @@ fn check_network(network: NetworkDeviceData<'_>, path: &Path<'_>, errors: &mut E
     if network.ips().len() > IPS_MAX {
         return errors.too_many(&path, network.ips().len(), IPS_MAX);
     }
-    for (index, text) in network.ips().iter().enumerate() {
+    for (path, text) in path.items(network.ips()) {
         let is_canonical = |cidr: Cidr| cidr.to_string() == text && cidr.address() == cidr.address().to_canonical();
         if !Cidr::parse(text).is_some_and(is_canonical) {
-            errors.invalid(&path.index(index), text, "must be an address in canonical CIDR form, such as 10.9.8.7/24");
+            errors.invalid(&path, text, "must be an address in canonical CIDR form, such as 10.9.8.7/24");
         }
     }
     device_claim::check_distinct(network.ips().iter(), &path, errors);

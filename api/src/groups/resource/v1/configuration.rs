@@ -22,7 +22,7 @@ pub(super) fn check_selectors(selectors: List<'_, DeviceSelector<'_>>, path: &Pa
         errors.too_many(path, selectors.len(), SELECTORS_MAX);
         return;
     }
-    for (path, selector) in path.items(selectors.iter()) {
+    for (path, selector) in path.items(selectors) {
         let path = path.field("cel");
         match selector.cel().present() {
             None => errors.required(&path, ""),
@@ -53,7 +53,7 @@ pub(super) fn check_all(
         errors.too_many(path, configurations.len(), max);
         return;
     }
-    for (path, configuration) in path.items(configurations.iter()) {
+    for (path, configuration) in path.items(configurations) {
         own(configuration, &path, errors);
         let path = path.field("opaque");
         let Some(opaque) = configuration.opaque().present() else {

@@ -92,7 +92,7 @@ fn check_set<'a, T: Read<'a>>(
         errors.too_many(path, items.len(), max);
         return;
     }
-    for (path, item) in path.items(items.iter()) {
+    for (path, item) in path.items(items) {
         let name = name_of(item);
         errors.check(&path.field("name"), name, names::dns1123_label);
         check(item, &path, errors);
@@ -141,8 +141,8 @@ fn check_devices(request: ExactDeviceRequest<'_>, path: &Path<'_>, errors: &mut 
         "All" | "ExactCount" => {}
         mode => errors.not_supported(&path.field("allocationMode"), mode, &["All", "ExactCount"]),
     }
-    for (index, toleration) in request.tolerations().iter().enumerate() {
-        device::check_toleration(toleration, &path.field("tolerations").index(index), errors);
+    for (path, toleration) in path.field("tolerations").items(request.tolerations()) {
+        device::check_toleration(toleration, &path, errors);
     }
 }
 

@@ -76,13 +76,13 @@ fn check_devices(spec: ResourceSliceSpec<'_>, devices: List<'_, Device<'_>>, pat
         errors.too_many(path, devices.len(), max);
         return;
     }
-    for (index, device) in devices.iter().enumerate() {
-        device::check(device, &path.index(index), errors);
+    for (path, device) in path.items(devices) {
+        device::check(device, &path, errors);
     }
     check_distinct(devices.iter().map(Device::name), path, errors);
     let places = spec.per_device_node_selection() == Some(true);
-    for (index, device) in devices.iter().enumerate() {
-        sharing::check_place(device, places, &path.index(index), errors);
+    for (path, device) in path.items(devices) {
+        sharing::check_place(device, places, &path, errors);
     }
 }
 

@@ -20,9 +20,7 @@ pub(super) fn check(group: PodGroupTemplate<'_>, path: &Path<'_>, errors: &mut E
     let policy = group.scheduling_policy();
     check_policy(policy, "minCount", policy.gang().min_count(), &path.field("schedulingPolicy"), errors);
     check_rest(group, path, errors);
-    for (index, claim) in group.resource_claims().iter().enumerate() {
-        let path = path.field("resourceClaims");
-        let path = path.index(index);
+    for (path, claim) in path.field("resourceClaims").items(group.resource_claims()) {
         let name = claim.name();
         errors.check(&path.field("name"), name, names::dns1123_label);
         if claim.resource_claim_name().is_some() == claim.resource_claim_template_name().is_some() {
@@ -38,9 +36,9 @@ pub(super) fn check_rest(group: PodGroupTemplate<'_>, path: &Path<'_>, errors: &
     let list = path.field("schedulingConstraints");
     let list = list.field("topology");
     errors.check_count(&list, topology.len(), CONSTRAINTS_MAX);
-    for (index, constraint) in topology.iter().enumerate() {
+    for (path, constraint) in list.items(topology) {
         let key = constraint.key();
-        errors.check(&list.index(index).field("key"), key, names::qualified_name);
+        errors.check(&path.field("key"), key, names::qualified_name);
     }
     errors.check_unless_empty(&path.field("priorityClassName"), group.priority_class_name(), names::dns1123_subdomain);
     if let Some(policy) = group.preemption_policy() {

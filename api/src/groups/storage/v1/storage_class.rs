@@ -44,9 +44,9 @@ pub static KIND: Kind = Kind {
 
 fn warnings(class: &Object, warnings: &mut Warnings) {
     let path = Path::Root.field("allowedTopologies");
-    for (index, topology) in StorageClass::of(class).allowed_topologies().iter().enumerate() {
+    for (path, topology) in path.items(StorageClass::of(class).allowed_topologies()) {
         let expressions = topology.match_label_expressions();
-        warnings.node_expressions(expressions, &path.index(index).field("matchLabelExpressions"));
+        warnings.node_expressions(expressions, &path.field("matchLabelExpressions"));
     }
 }
 

@@ -131,12 +131,12 @@ fn check_stored(definition: &Object, path: &Path<'_>, errors: &mut Errors) {
         let detail = format!("must have the storage version {}", version.name());
         errors.invalid(path, stored.shown(), detail);
     }
-    for (index, name) in stored.iter().enumerate() {
+    for (path, name) in path.items(stored) {
         if !versions().any(|version| version.name() == name) {
             let detail = format!(
                 "missing from spec.versions; {name} was previously a storage version, and must remain in spec.versions until a storage migration ensures no data remains persisted in {name} and removes {name} from status.storedVersions"
             );
-            errors.invalid(&path.index(index), name, detail);
+            errors.invalid(&path, name, detail);
         }
     }
 }
@@ -179,8 +179,8 @@ fn check_names(names: CustomResourceDefinitionNames<'_>, are_required: bool, pat
 }
 
 fn check_labels(items: List<'_, &str>, path: &Path<'_>, errors: &mut Errors) {
-    for (index, value) in items.iter().enumerate() {
-        check_label(value, value, "", &path.index(index), errors);
+    for (path, value) in path.items(items) {
+        check_label(value, value, "", &path, errors);
     }
 }
 
@@ -247,7 +247,7 @@ fn check_versions(versions: List<'_, CustomResourceDefinitionVersion<'_>>, spec:
         errors.required(&path.index(index).field("schema").field("openAPIV3Schema"), "");
     }
     let checker = Checker::default();
-    for (path, version) in path.items(versions.iter()) {
+    for (path, version) in path.items(versions) {
         check_label(version.name(), version.name(), "", &path.field("name"), errors);
         version::check_warning(version, &path.field("deprecationWarning"), errors);
         version::check_parts(version, &|part| !is_shared(versions, part), &path, "schema", &checker, errors);

@@ -35,8 +35,8 @@ pub(super) fn autoscaler(autoscaler: &Object, errors: &mut Errors) {
     }
     check_reference(spec.scale_target_ref(), &path.field("scaleTargetRef"), errors);
     let metrics = spec.metrics();
-    for (index, metric) in metrics.iter().enumerate() {
-        check_metric(metric, &path.field("metrics").index(index), errors);
+    for (path, metric) in path.field("metrics").items(metrics) {
+        check_metric(metric, &path, errors);
     }
     // Of pods that are not there nothing can be measured.
     if min == Some(0) && !metrics.iter().any(|metric| matches!(metric.type_(), "Object" | "External")) {
@@ -221,8 +221,8 @@ fn check_rules(rules: HPAScalingRules<'_>, path: &Path<'_>, errors: &mut Errors)
     if policies.is_empty() {
         errors.required(&path, "must specify at least one Policy");
     }
-    for (index, policy) in policies.iter().enumerate() {
-        check_policy(policy, &path.index(index), errors);
+    for (path, policy) in path.items(policies) {
+        check_policy(policy, &path, errors);
     }
 }
 

@@ -183,7 +183,7 @@ fn check_success_policy(spec: JobSpec<'_>, policy: SuccessPolicy<'_>, path: &Pat
     }
     errors.check_count(path, rules.len(), MAX_RULES);
     let completions = spec.completions().unwrap_or(0);
-    for (path, rule) in path.items(rules.iter()) {
+    for (path, rule) in path.items(rules) {
         let (count, indexes) = (rule.succeeded_count(), rule.succeeded_indexes());
         if count.is_none() && indexes.is_none() {
             errors.required(&path, "at least one of succeededCount or succeededIndexes must be specified");
@@ -231,8 +231,8 @@ fn check_failure_policy(spec: JobSpec<'_>, path: &Path<'_>, errors: &mut Errors)
     let path = path.field("rules");
     let rules = spec.pod_failure_policy().rules();
     errors.check_count(&path, rules.len(), MAX_RULES);
-    for (index, rule) in rules.iter().enumerate() {
-        check_failure_rule(spec, rule, &path.index(index), errors);
+    for (path, rule) in path.items(rules) {
+        check_failure_rule(spec, rule, &path, errors);
     }
 }
 
@@ -262,8 +262,7 @@ fn check_failure_rule(spec: JobSpec<'_>, rule: PodFailurePolicyRule<'_>, path: &
     }
     let conditions_path = path.field("onPodConditions");
     errors.check_count(&conditions_path, conditions.len(), MAX_CONDITIONS);
-    for (index, pattern) in conditions.iter().enumerate() {
-        let path = conditions_path.index(index);
+    for (path, pattern) in conditions_path.items(conditions) {
         let kind = pattern.type_();
         errors.check(&path.field("type"), kind, names::qualified_name);
         choose(pattern.status(), &["False", "True", "Unknown"], &path.field("status"), errors);

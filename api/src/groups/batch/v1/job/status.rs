@@ -61,12 +61,11 @@ pub(super) fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
 fn check_uncounted(pods: UncountedTerminatedPods<'_>, path: &Path<'_>, errors: &mut Errors) {
     let mut seen: Vec<&str> = Vec::new();
     for (list, uids) in [("succeeded", pods.succeeded()), ("failed", pods.failed())] {
-        for (index, uid) in uids.iter().enumerate() {
-            let path = path.field(list);
+        for (path, uid) in path.field(list).items(uids) {
             if uid.is_empty() {
-                errors.invalid(&path.index(index), uid, "must not be empty");
+                errors.invalid(&path, uid, "must not be empty");
             } else if seen.contains(&uid) {
-                errors.duplicate(&path.index(index), uid);
+                errors.duplicate(&path, uid);
             }
             seen.push(uid);
         }

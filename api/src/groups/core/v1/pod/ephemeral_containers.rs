@@ -42,10 +42,10 @@ pub(super) fn check(new: &Object, old: &Object, errors: &mut Errors) {
     }
     let known =
         |name: &str| spec.containers().iter().chain(spec.init_containers()).any(|container| container.name() == name);
-    for (index, container) in spec.ephemeral_containers().iter().enumerate() {
+    for (path, container) in list.items(spec.ephemeral_containers()) {
         let target = container.target_container_name();
         if !target.is_empty() && !known(target) {
-            errors.not_found(&list.index(index).field("targetContainerName"), target);
+            errors.not_found(&path.field("targetContainerName"), target);
         }
     }
 }

@@ -82,7 +82,7 @@ fn check_addresses(addresses: List<'_, PodIP<'_>>, path: &Path<'_>, errors: &mut
 
 fn check_claims(pod: Pod<'_>, path: &Path<'_>, errors: &mut Errors) {
     let mut seen = HashSet::new();
-    for (path, claim) in path.items(pod.status().resource_claim_statuses().iter()) {
+    for (path, claim) in path.items(pod.status().resource_claim_statuses()) {
         let name = claim.name();
         if !pod.spec().resource_claims().iter().any(|declared| declared.name() == name) {
             errors.invalid(&path.field("name"), name, "must match the name of an entry in `spec.resourceClaims`");
@@ -103,8 +103,7 @@ fn check_extended_claim(pod: Pod<'_>, path: &Path<'_>, errors: &mut Errors) {
     }
 
     let mut seen = HashSet::new();
-    for (index, mapping) in claim.request_mappings().iter().enumerate() {
-        let path = list.index(index);
+    for (path, mapping) in list.items(claim.request_mappings()) {
         let name = mapping.container_name();
         let resource = mapping.resource_name();
         let mut containers = pod.spec().containers().iter().chain(pod.spec().init_containers());
@@ -128,8 +127,7 @@ fn check_containers(pod: Pod<'_>, path: &Path<'_>, errors: &mut Errors) {
         ("ephemeralContainerStatuses", status.ephemeral_container_statuses(), None),
     ] {
         let list = path.field(list);
-        for (index, status) in statuses.iter().enumerate() {
-            let path = list.index(index);
+        for (path, status) in list.items(statuses) {
             check_user(status.user().linux(), &path.field("user").field("linux"), errors);
 
             let path = path.field("allocatedResourcesStatus");
@@ -154,8 +152,7 @@ fn check_user(user: LinuxContainerUser<'_>, path: &Path<'_>, errors: &mut Errors
 
 fn check_devices(status: ContainerStatus<'_>, all: List<'_, Container<'_>>, path: &Path<'_>, errors: &mut Errors) {
     let container = all.iter().find(|container| container.name() == status.name());
-    for (index, resource) in status.allocated_resources_status().iter().enumerate() {
-        let path = path.index(index);
+    for (path, resource) in path.items(status.allocated_resources_status()) {
         if container.is_some_and(|container| !uses(container, resource)) {
             let detail =
                 "must be a resource that the container requests, or `claim:NAME[/REQUEST]` of one of its claims";
@@ -164,8 +161,7 @@ fn check_devices(status: ContainerStatus<'_>, all: List<'_, Container<'_>>, path
 
         let list = path.field("resources");
         let mut seen = HashSet::new();
-        for (index, device) in resource.resources().iter().enumerate() {
-            let path = list.index(index);
+        for (path, device) in list.items(resource.resources()) {
             check_choice(device.health(), &["Healthy", "Unhealthy", "Unknown"], &path.field("health"), errors);
             if let Some(message) = device.message() {
                 errors.check_not_empty(&path.field("message"), message);

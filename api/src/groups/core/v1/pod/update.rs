@@ -148,11 +148,11 @@ fn check_tolerations(new: PodSpec<'_>, old: PodSpec<'_>, path: &Path<'_>, errors
 
 fn check_gates(new: PodSpec<'_>, old: PodSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
     let known = |name: &str| old.scheduling_gates().iter().any(|gate| gate.name() == name);
-    for (index, gate) in new.scheduling_gates().iter().enumerate() {
+    for (path, gate) in path.items(new.scheduling_gates()) {
         let name = gate.name();
         if !known(name) {
             let detail = format!("only deletion is allowed, but found new scheduling gate '{name}'");
-            errors.forbidden(&path.index(index).field("name"), detail);
+            errors.forbidden(&path.field("name"), detail);
         }
     }
 }

@@ -48,8 +48,7 @@ pub(super) fn check_all(pod: &Pod<'_>, path: &Path<'_>, errors: &mut Errors) {
         ("ephemeralContainers", List::like(pod.spec.ephemeral_containers()), Role::Ephemeral),
     ] {
         let list_path = path.field(list);
-        for (index, container) in containers.iter().enumerate() {
-            let path = list_path.index(index);
+        for (path, container) in list_path.items(containers) {
             check(container, pod, &path, errors);
             let name = container.name();
             if names.contains(&name) {
@@ -95,10 +94,10 @@ fn check(container: Container<'_>, pod: &Pod<'_>, path: &Path<'_>, errors: &mut 
 /// Checks the names of images more closely than in a template, where a blank one may stand until another takes its
 /// place.
 pub(crate) fn check_images(containers: List<'_, Container<'_>>, path: &Path<'_>, errors: &mut Errors) {
-    for (index, container) in containers.iter().enumerate() {
+    for (path, container) in path.items(containers) {
         let image = container.image();
         if image.trim() != image {
-            errors.invalid(&path.index(index).field("image"), image, "must not have leading or trailing whitespace");
+            errors.invalid(&path.field("image"), image, "must not have leading or trailing whitespace");
         }
     }
 }
@@ -160,7 +159,7 @@ fn check_life(container: Container<'_>, role: Role, pod: &Pod<'_>, path: &Path<'
 
 fn check_ports(ports: List<'_, ContainerPort<'_>>, path: &Path<'_>, errors: &mut Errors) {
     let mut port_names = BTreeSet::new();
-    for (path, port) in path.items(ports.iter()) {
+    for (path, port) in path.items(ports) {
         let name = port.name();
         if !name.is_empty() {
             let problems = names::port_name(name);
@@ -210,9 +209,9 @@ fn for_each_host_port<'a>(
     for (index, container) in containers.into_iter().enumerate() {
         let path = path.index(index);
         let path = path.field("ports");
-        for (index, port) in container.ports().iter().enumerate() {
+        for (path, port) in path.items(container.ports()) {
             if port.host_port() != 0 {
-                visit(port, port.host_port(), &path.index(index).field("hostPort"));
+                visit(port, port.host_port(), &path.field("hostPort"));
             }
         }
     }

@@ -45,9 +45,7 @@ const BYTES: &str = "1, 1k, 1M, 1G, 1T, 1P, 1E, 1Ki, 1Mi, 1Gi, 1Ti, 1Pi, 1Ei";
 
 /// Checks `env` and `envFrom`.
 pub(super) fn check(container: Container<'_>, pod: &Pod<'_>, path: &Path<'_>, errors: &mut Errors) {
-    for (index, variable) in container.env().iter().enumerate() {
-        let path = path.field("env");
-        let path = path.index(index);
+    for (path, variable) in path.field("env").items(container.env()) {
         errors.check_required(&path.field("name"), variable.name(), names::environment_variable);
         if let Some(source) = variable.value_from().present() {
             check_source(source, variable.value(), &path.field("valueFrom"), errors);
@@ -55,8 +53,7 @@ pub(super) fn check(container: Container<'_>, pod: &Pod<'_>, path: &Path<'_>, er
         }
     }
     let list = path.field("envFrom");
-    for (index, from) in container.env_from().iter().enumerate() {
-        let path = list.index(index);
+    for (path, from) in list.items(container.env_from()) {
         errors.check_unless_empty(&path.field("prefix"), from.prefix(), names::environment_variable);
         let sources = [
             ("configMapRef", from.config_map_ref().present().map(|source| source.name())),

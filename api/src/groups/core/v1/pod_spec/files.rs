@@ -37,9 +37,7 @@ fn check_file_path(file: &str, path: &Path<'_>, errors: &mut Errors) {
 /// Checks modes, keys and paths of files made from an object's data.
 pub(super) fn check_data(source: ConfigMapVolumeSource<'_>, path: &Path<'_>, errors: &mut Errors) {
     check_mode(source.default_mode(), &path.field("defaultMode"), errors);
-    for (index, item) in source.items().iter().enumerate() {
-        let path = path.field("items");
-        let path = path.index(index);
+    for (path, item) in path.field("items").items(source.items()) {
         errors.check_not_empty(&path.field("key"), item.key());
         errors.check_not_empty(&path.field("path"), item.path());
         check_file_path(item.path(), &path.field("path"), errors);
@@ -75,9 +73,7 @@ pub(super) fn check_downward(source: DownwardAPIVolumeSource<'_>, path: &Path<'_
 pub(super) fn check_projected(source: ProjectedVolumeSource<'_>, volume: &Path<'_>, errors: &mut Errors) {
     check_mode(source.default_mode(), &volume.field("defaultMode"), errors);
     let mut files: Vec<&str> = Vec::new();
-    for (index, projection) in source.sources().iter().enumerate() {
-        let path = volume.field("sources");
-        let path = path.index(index);
+    for (path, projection) in volume.field("sources").items(source.sources()) {
         for (field, source) in projection.members() {
             let path = path.field(field);
             // The items of every source have a path, as those of a ConfigMap do.

@@ -17,8 +17,7 @@ pub(super) fn check(container: Container<'_>, pod: &Pod<'_>, path: &Path<'_>, er
 fn check_mounts(container: Container<'_>, pod: &Pod<'_>, list: &Path<'_>, errors: &mut Errors) {
     let devices = container.volume_devices();
     let mut targets: Vec<&str> = Vec::new();
-    for (index, mount) in container.volume_mounts().iter().enumerate() {
-        let path = list.index(index);
+    for (path, mount) in list.items(container.volume_mounts()) {
         let (name, target) = (mount.name(), mount.mount_path());
         errors.check_not_empty(&path.field("name"), name);
         if pod.volume(name).is_none() {

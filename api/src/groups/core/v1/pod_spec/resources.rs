@@ -93,7 +93,7 @@ pub(super) fn check_pod_claims<'a>(
     errors: &mut Errors,
 ) -> Vec<&'a str> {
     let mut known: Vec<&str> = Vec::new();
-    for (path, claim) in path.items(claims.iter()) {
+    for (path, claim) in path.items(claims) {
         let name = claim.name();
         if name.is_empty() {
             errors.required(&path.field("name"), "");

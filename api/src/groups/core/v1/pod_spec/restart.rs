@@ -33,7 +33,7 @@ pub(super) fn check(container: Container<'_>, pod: PodSpec<'_>, path: &Path<'_>,
 
 fn check_rules(rules: List<'_, ContainerRestartRule<'_>>, path: &Path<'_>, errors: &mut Errors) {
     errors.check_count(path, rules.len(), RULES_MAX);
-    for (path, rule) in path.items(rules.iter()) {
+    for (path, rule) in path.items(rules) {
         errors.check_one_of(&path.field("action"), rule.action(), &ACTIONS);
         let codes_path = path.field("exitCodes");
         let Some(codes) = rule.exit_codes().present() else {

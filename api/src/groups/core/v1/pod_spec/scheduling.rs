@@ -41,11 +41,11 @@ pub(crate) fn copy_node_affinity(spec: &mut PodSpecMut<'_>, other: PodSpec<'_>) 
 /// Checks what holds a pod back from the scheduler.
 pub(super) fn check_gates(gates: List<'_, PodSchedulingGate<'_>>, path: &Path<'_>, errors: &mut Errors) {
     let mut seen: Vec<&str> = Vec::new();
-    for (index, gate) in gates.iter().enumerate() {
+    for (path, gate) in path.items(gates) {
         let name = gate.name();
-        errors.check(&path.index(index), name, names::qualified_name);
+        errors.check(&path, name, names::qualified_name);
         if seen.contains(&name) {
-            errors.duplicate(&path.index(index), name);
+            errors.duplicate(&path, name);
         }
         seen.push(name);
     }
@@ -53,8 +53,8 @@ pub(super) fn check_gates(gates: List<'_, PodSchedulingGate<'_>>, path: &Path<'_
 
 /// Checks tolerations of taints.
 pub(crate) fn check_tolerations(tolerations: List<'_, Toleration<'_>>, path: &Path<'_>, errors: &mut Errors) {
-    for (index, toleration) in tolerations.iter().enumerate() {
-        check_toleration(toleration, &path.index(index), errors);
+    for (path, toleration) in path.items(tolerations) {
+        check_toleration(toleration, &path, errors);
     }
 }
 
@@ -96,9 +96,9 @@ fn check_node_affinity(affinity: NodeAffinity<'_>, path: &Path<'_>, errors: &mut
     if let Some(required) = affinity.required_during_scheduling_ignored_during_execution().present() {
         check_node_selector(required, &path.field(REQUIRED), errors);
     }
-    for (index, preferred) in affinity.preferred_during_scheduling_ignored_during_execution().iter().enumerate() {
-        let path = path.field(PREFERRED);
-        let path = path.index(index);
+    for (path, preferred) in
+        path.field(PREFERRED).items(affinity.preferred_during_scheduling_ignored_during_execution())
+    {
         check_weight(preferred.weight(), &path, errors);
         if let Some(term) = preferred.preference().present() {
             // A label that no node can have makes no difference here: there is a warning of it.
@@ -114,15 +114,13 @@ pub(crate) fn check_node_selector<'a>(selector: impl Into<Any<'a>>, path: &Path<
     if terms.is_empty() {
         errors.required(&path, "must have at least one node selector term");
     }
-    for (index, term) in terms.iter().enumerate() {
-        check_node_term(term, true, &path.index(index), errors);
+    for (path, term) in path.items(terms) {
+        check_node_term(term, true, &path, errors);
     }
 }
 
 fn check_node_term(term: NodeSelectorTerm<'_>, check_values: bool, path: &Path<'_>, errors: &mut Errors) {
-    for (index, requirement) in term.match_expressions().iter().enumerate() {
-        let path = path.field("matchExpressions");
-        let path = path.index(index);
+    for (path, requirement) in path.field("matchExpressions").items(term.match_expressions()) {
         let values = requirement.values();
         if let Some(requirement) = requirement.as_node() {
             selector::check_values(requirement, &path, errors);
@@ -141,8 +139,8 @@ fn check_node_term(term: NodeSelectorTerm<'_>, check_values: bool, path: &Path<'
             errors.check_each(&path.field("values"), values.iter(), names::label_value);
         }
     }
-    for (index, requirement) in term.match_fields().iter().enumerate() {
-        check_node_field(requirement, &path.field("matchFields").index(index), errors);
+    for (path, requirement) in path.field("matchFields").items(term.match_fields()) {
+        check_node_field(requirement, &path, errors);
     }
 }
 
@@ -165,13 +163,12 @@ fn check_node_field(requirement: NodeSelectorRequirement<'_>, path: &Path<'_>, e
 }
 
 fn check_pod_affinity(affinity: PodAffinity<'_>, path: &Path<'_>, errors: &mut Errors) {
-    for (index, term) in affinity.required_during_scheduling_ignored_during_execution().iter().enumerate() {
-        let path = path.field(REQUIRED);
-        check_pod_term(term, &path.index(index), errors);
+    for (path, term) in path.field(REQUIRED).items(affinity.required_during_scheduling_ignored_during_execution()) {
+        check_pod_term(term, &path, errors);
     }
-    for (index, preferred) in affinity.preferred_during_scheduling_ignored_during_execution().iter().enumerate() {
-        let path = path.field(PREFERRED);
-        let path = path.index(index);
+    for (path, preferred) in
+        path.field(PREFERRED).items(affinity.preferred_during_scheduling_ignored_during_execution())
+    {
         check_weight(preferred.weight(), &path, errors);
         check_pod_term(preferred.pod_affinity_term(), &path.field("podAffinityTerm"), errors);
     }

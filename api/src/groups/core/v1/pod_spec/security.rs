@@ -54,8 +54,8 @@ pub(super) fn check(spec: PodSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
     {
         check_id(id, &path.field(field), errors);
     }
-    for (index, group) in context.supplemental_groups().iter().enumerate() {
-        check_id(Some(group), &path.field("supplementalGroups").index(index), errors);
+    for (path, group) in path.field("supplementalGroups").items(context.supplemental_groups()) {
+        check_id(Some(group), &path, errors);
     }
     check_sysctls(context.sysctls(), spec, &path.field("sysctls"), errors);
     let policies = [
@@ -137,7 +137,7 @@ fn check_id(id: Option<i64>, path: &Path<'_>, errors: &mut Errors) {
 
 fn check_sysctls(sysctls: List<'_, Sysctl<'_>>, spec: PodSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
     let mut seen: Vec<&str> = Vec::new();
-    for (path, sysctl) in path.items(sysctls.iter()) {
+    for (path, sysctl) in path.items(sysctls) {
         let path = path.field("name");
         let name = sysctl.name();
         if name.is_empty() {

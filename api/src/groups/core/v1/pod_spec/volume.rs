@@ -56,7 +56,7 @@ pub(super) fn check_all<'a>(
     errors: &mut Errors,
 ) -> Vec<Volume<'a>> {
     let mut known: Vec<Volume<'_>> = Vec::new();
-    for (path, volume) in path.items(volumes.iter()) {
+    for (path, volume) in path.items(volumes) {
         let before = errors.len();
         check_source(volume, pod, &path, errors);
         let name = volume.name();

@@ -50,9 +50,9 @@ pub(crate) fn warnings(pod: PodTemplateSpec<'_>, path: &Path<'_>, warnings: &mut
     volumes(spec, &path, warnings);
     repeated(spec.host_aliases().iter().map(|alias| alias.ip()), "hostAliases", "ip", &path, warnings);
     repeated(spec.image_pull_secrets().iter().map(|secret| secret.name()), "imagePullSecrets", "name", &path, warnings);
-    for (index, secret) in spec.image_pull_secrets().iter().enumerate() {
+    for (path, secret) in path.field("imagePullSecrets").items(spec.image_pull_secrets()) {
         if secret.name().is_empty() {
-            warnings.at(&path.field("imagePullSecrets").index(index).field("name"), "invalid empty name \"\"");
+            warnings.at(&path.field("name"), "invalid empty name \"\"");
         }
     }
     warnings.whole_bytes(spec.overhead().as_map(), &BYTES, &path.field("overhead"));
@@ -71,11 +71,11 @@ pub(crate) fn warnings(pod: PodTemplateSpec<'_>, path: &Path<'_>, warnings: &mut
         let why = "must be >= 0; negative values are invalid and will be treated as 1";
         warnings.at(&path.field("terminationGracePeriodSeconds"), why);
     }
-    for (index, server) in spec.dns_config().nameservers().iter().enumerate() {
-        warnings.ip(server, &path.field("dnsConfig").field("nameservers").index(index));
+    for (path, server) in path.field("dnsConfig").field("nameservers").items(spec.dns_config().nameservers()) {
+        warnings.ip(server, &path);
     }
-    for (index, alias) in spec.host_aliases().iter().enumerate() {
-        warnings.ip(alias.ip(), &path.field("hostAliases").index(index).field("ip"));
+    for (path, alias) in path.field("hostAliases").items(spec.host_aliases()) {
+        warnings.ip(alias.ip(), &path.field("ip"));
     }
 }
 
@@ -128,9 +128,7 @@ fn placement(spec: PodSpec<'_>, path: &Path<'_>, warnings: &mut Warnings) {
         pod_affinity(affinity.pod_affinity(), &path.field("podAffinity"), warnings);
         pod_affinity(PodAffinity::like(affinity.pod_anti_affinity()), &path.field("podAntiAffinity"), warnings);
     }
-    for (index, constraint) in spec.topology_spread_constraints().iter().enumerate() {
-        let path = path.field("topologySpreadConstraints");
-        let path = path.index(index);
+    for (path, constraint) in path.field("topologySpreadConstraints").items(spec.topology_spread_constraints()) {
         warnings.node_label(constraint.topology_key(), &path.field("topologyKey"));
         if !constraint.label_selector().is_set() {
             warnings.at(&path.field("labelSelector"), NO_SELECTOR);
@@ -145,15 +143,12 @@ fn node_affinity(affinity: NodeAffinity<'_>, path: &Path<'_>, warnings: &mut War
         let path = path.field("nodeSelectorTerms");
         warnings.node_expressions(term.match_expressions(), &path.index(index).field("matchExpressions"));
     }
-    for (index, term) in affinity.preferred_during_scheduling_ignored_during_execution().iter().enumerate() {
-        let path = path.field(PREFERRED);
-        let path = path.index(index);
+    for (path, term) in path.field(PREFERRED).items(affinity.preferred_during_scheduling_ignored_during_execution()) {
         let expressions = term.preference().match_expressions();
         let path = path.field("preference");
         let path = path.field("matchExpressions");
         warnings.node_expressions(expressions, &path);
-        for (index, expression) in expressions.iter().enumerate() {
-            let path = path.index(index);
+        for (path, expression) in path.items(expressions) {
             for (index, value) in expression.values().iter().enumerate() {
                 for problem in names::label_value(value) {
                     warnings.at(&path.field("values").index(index), format_args!("{value} is invalid, {problem}"));
@@ -164,9 +159,9 @@ fn node_affinity(affinity: NodeAffinity<'_>, path: &Path<'_>, warnings: &mut War
 }
 
 fn pod_affinity(terms: PodAffinity<'_>, path: &Path<'_>, warnings: &mut Warnings) {
-    for (index, term) in terms.required_during_scheduling_ignored_during_execution().iter().enumerate() {
+    for (path, term) in path.field(REQUIRED).items(terms.required_during_scheduling_ignored_during_execution()) {
         if !term.label_selector().is_set() {
-            warnings.at(&path.field(REQUIRED).index(index).field("labelSelector"), NO_SELECTOR);
+            warnings.at(&path.field("labelSelector"), NO_SELECTOR);
         }
     }
     for (index, term) in terms.preferred_during_scheduling_ignored_during_execution().iter().enumerate() {
@@ -180,7 +175,7 @@ fn pod_affinity(terms: PodAffinity<'_>, path: &Path<'_>, warnings: &mut Warnings
 
 fn volumes(spec: PodSpec<'_>, path: &Path<'_>, warnings: &mut Warnings) {
     let path = path.field("volumes");
-    for (path, volume) in path.items(spec.volumes().iter()) {
+    for (path, volume) in path.items(spec.volumes()) {
         if let Some(volume) = volume.as_struct() {
             warnings.volume(volume, &path);
         }
@@ -212,7 +207,7 @@ fn repeated<'a>(
 /// A variable that stands twice is fine only where the later one is made of the former.
 fn environment(variables: List<'_, EnvVar<'_>>, path: &Path<'_>, warnings: &mut Warnings) {
     let mut before = BTreeSet::new();
-    for (index, variable) in variables.iter().enumerate() {
+    for (path, variable) in path.items(variables) {
         let (name, value) = (variable.name(), variable.value());
         if before.insert(name) {
             continue;
@@ -220,7 +215,7 @@ fn environment(variables: List<'_, EnvVar<'_>>, path: &Path<'_>, warnings: &mut 
         let reference = format!("$({name})");
         if variable.value_from().is_set() || value == reference || !value.contains(&reference) {
             let why = format!("hides previous definition of {}, which may be dropped when using apply", quoted(name));
-            warnings.at(&path.index(index), why);
+            warnings.at(&path, why);
         }
     }
 }

@@ -169,7 +169,7 @@ fn check_policies(spec: ServiceSpec<'_>, kind: &str, path: &Path<'_>, errors: &m
 
 fn check_ports(ports: List<'_, ServicePort<'_>>, path: &Path<'_>, errors: &mut Errors) {
     let mut port_names = HashSet::new();
-    for (path, port) in path.items(ports.iter()) {
+    for (path, port) in path.items(ports) {
         let name = port.name();
         if name.is_empty() {
             if ports.len() > 1 {
@@ -255,7 +255,7 @@ pub(super) fn status(new: &Object, old: &Object, errors: &mut Errors) {
     };
     check_ratcheted(new, old, check_type, errors);
 
-    for (path, point) in path.items(Service::of(new).status().load_balancer().ingress().iter()) {
+    for (path, point) in path.items(Service::of(new).status().load_balancer().ingress()) {
         let (ip, mode, host) = (point.ip(), point.ip_mode(), point.hostname());
         if !stored.iter().any(|stored| stored.ip() == ip) {
             errors.check_unless_empty(&path.field("ip"), ip, names::ip);

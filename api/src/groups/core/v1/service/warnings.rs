@@ -28,13 +28,13 @@ pub(super) fn warnings(service: &Object, warnings: &mut Warnings) {
     }
     let path = Path::SPEC;
     for (list, addresses) in [("clusterIPs", spec.cluster_ips()), ("externalIPs", spec.external_ips())] {
-        for (index, address) in addresses.iter().enumerate() {
-            warnings.ip(address, &path.field(list).index(index));
+        for (path, address) in path.field(list).items(addresses) {
+            warnings.ip(address, &path);
         }
     }
     warnings.ip(spec.load_balancer_ip(), &path.field("loadBalancerIP"));
-    for (index, range) in spec.load_balancer_source_ranges().iter().enumerate() {
-        warnings.cidr(range, &path.field("loadBalancerSourceRanges").index(index));
+    for (path, range) in path.field("loadBalancerSourceRanges").items(spec.load_balancer_source_ranges()) {
+        warnings.cidr(range, &path);
     }
 }
 

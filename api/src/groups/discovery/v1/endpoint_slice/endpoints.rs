@@ -39,8 +39,7 @@ pub(super) fn check(
         errors.too_many(path, endpoints.len(), ENDPOINTS_MAX);
         return;
     }
-    for (index, endpoint) in endpoints.iter().enumerate() {
-        let path = path.index(index);
+    for (path, endpoint) in path.items(endpoints) {
         let addresses = endpoint.addresses();
         let list = path.field("addresses");
         if addresses.is_empty() {

@@ -19,18 +19,18 @@ pub(super) fn check(rule: PolicyRulesWithSubjects<'_>, path: &Path<'_>, errors: 
     if subjects.is_empty() {
         errors.required(&path.field("subjects"), "subjects must contain at least one value");
     }
-    for (index, subject) in subjects.iter().enumerate() {
-        check_subject(subject, &path.field("subjects").index(index), errors);
+    for (path, subject) in path.field("subjects").items(subjects) {
+        check_subject(subject, &path, errors);
     }
     let (resources, others) = (rule.resource_rules(), rule.non_resource_rules());
     if resources.is_empty() && others.is_empty() {
         errors.required(path, "at least one of resourceRules and nonResourceRules has to be non-empty");
     }
-    for (index, rule) in resources.iter().enumerate() {
-        check_resources(rule, &path.field("resourceRules").index(index), errors);
+    for (path, rule) in path.field("resourceRules").items(resources) {
+        check_resources(rule, &path, errors);
     }
-    for (index, rule) in others.iter().enumerate() {
-        check_paths(rule, &path.field("nonResourceRules").index(index), errors);
+    for (path, rule) in path.field("nonResourceRules").items(others) {
+        check_paths(rule, &path, errors);
     }
 }
 
@@ -121,9 +121,9 @@ fn check_paths(rule: NonResourcePolicyRule<'_>, path: &Path<'_>, errors: &mut Er
     if urls.is_empty() {
         errors.required(&list, "nonResourceURLs must contain at least one value");
     } else if !has_wildcard(urls, "nonResourceURLs", "non-resource URLs", path, errors) {
-        for (index, url) in urls.iter().enumerate() {
+        for (path, url) in list.items(urls) {
             if let Some(problem) = url_problem(url) {
-                errors.invalid(&list.index(index), url, problem);
+                errors.invalid(&path, url, problem);
             }
         }
     }

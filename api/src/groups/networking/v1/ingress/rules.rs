@@ -30,18 +30,16 @@ fn check_host(host: &str, path: &Path<'_>, errors: &mut Errors) {
 }
 
 pub(super) fn check_tls(entries: List<'_, IngressTLS<'_>>, path: &Path<'_>, errors: &mut Errors) {
-    for (index, entry) in entries.iter().enumerate() {
-        let path = path.index(index);
-        for (index, host) in entry.hosts().iter().enumerate() {
-            check_host(host, &path.field("hosts").index(index), errors);
+    for (path, entry) in path.items(entries) {
+        for (path, host) in path.field("hosts").items(entry.hosts()) {
+            check_host(host, &path, errors);
         }
         errors.check_unless_empty(&path.field("secretName"), entry.secret_name(), names::dns1123_subdomain);
     }
 }
 
 pub(super) fn check_rules(rules: List<'_, IngressRule<'_>>, path: &Path<'_>, errors: &mut Errors) {
-    for (index, rule) in rules.iter().enumerate() {
-        let path = path.index(index);
+    for (path, rule) in path.items(rules) {
         let host = rule.host();
         if !host.is_empty() {
             check_no_address(host, &path.field("host"), errors);
@@ -54,8 +52,8 @@ pub(super) fn check_rules(rules: List<'_, IngressRule<'_>>, path: &Path<'_>, err
         if paths.is_empty() {
             errors.required(&path, "");
         }
-        for (index, entry) in paths.iter().enumerate() {
-            check_path(entry, &path.index(index), errors);
+        for (path, entry) in path.items(paths) {
+            check_path(entry, &path, errors);
         }
     }
 }

@@ -110,7 +110,7 @@ fn check_scale(version: CustomResourceDefinitionVersion<'_>, path: &Path<'_>, er
 }
 
 fn check_columns(version: CustomResourceDefinitionVersion<'_>, path: &Path<'_>, errors: &mut Errors) {
-    for (path, column) in path.items(version.additional_printer_columns().iter()) {
+    for (path, column) in path.items(version.additional_printer_columns()) {
         errors.check_not_empty(&path.field("name"), column.name());
         match column.type_() {
             "" => errors.required(&path.field("type"), format!("must be one of {}", COLUMN_TYPES.join(","))),
