@@ -14,9 +14,7 @@ use apimachinery::{
 
 use crate::json_path::JsonPath;
 use crate::strategy::custom::{Slots, Source};
-use crate::strategy::{
-    ALL_VERBS, Deprecation, Generation, Kind, READ_AND_CHANGE, ScaleFields, Scope, SelectableField, Subresource,
-};
+use crate::strategy::{ALL_VERBS, Deprecation, Generation, Kind, ScaleFields, Scope, SelectableField, Subresource};
 use crate::table::{Column, age_column, name_column};
 use crate::validation_rules::Level;
 
@@ -178,11 +176,10 @@ impl Compiler {
     fn subresources(&mut self, version: &Version<'_>, kind: &'static str) -> &'static [Subresource] {
         let mut subresources = vec![];
         if version.has_status() {
-            subresources.push(Subresource { name: "status", group: "", version: "", kind, verbs: READ_AND_CHANGE });
+            subresources.push(Subresource::status(kind));
         }
         if version.scale().is_some() {
-            let (group, version, kind) = ("autoscaling", "v1", "Scale");
-            subresources.push(Subresource { name: "scale", group, version, kind, verbs: READ_AND_CHANGE });
+            subresources.push(Subresource::SCALE);
         }
         Vec::leak(subresources)
     }

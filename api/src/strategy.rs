@@ -73,13 +73,18 @@ pub struct Subresource {
 }
 
 impl Subresource {
-    /// The `scale` of a built-in workload.
+    /// The `scale` of a workload.
     pub(crate) const SCALE: Self =
         Self { name: "scale", group: "autoscaling", version: "v1", kind: "Scale", verbs: READ_AND_CHANGE };
 
+    /// A subresource whose body has the group and version of its parent.
+    pub(crate) const fn new(name: &'static str, kind: &'static str, verbs: &'static [&'static str]) -> Self {
+        Self { name, group: "", version: "", kind, verbs }
+    }
+
     /// The `status` of a kind.
     pub(crate) const fn status(kind: &'static str) -> Self {
-        Self { name: "status", group: "", version: "", kind, verbs: READ_AND_CHANGE }
+        Self::new("status", kind, READ_AND_CHANGE)
     }
 
     /// True for what is no object but a way to something else: `exec`, `attach`, `portforward`, `proxy`.
@@ -465,10 +470,7 @@ impl Kind {
             service_account::keep_account_fields(self.kind, new, old);
         }
         (self.on_update)(new, old);
-        meta::copy(new, old, "generation");
-        if self.generation_grows(new, old) {
-            Unstructured::edit(new).metadata().generation().set(old.generation() + 1);
-        }
+        self.renew_generation(new, old);
     }
 
     /// Keeps everything of `old` but the status and the metadata that this kind lets change with it.
@@ -506,6 +508,10 @@ impl Kind {
     pub fn prepare_for_part_update(&self, part: &str, new: &mut Object, old: &Object) {
         let Some(part) = self.part(part) else { return };
         (part.prepare)(new, old);
+        self.renew_generation(new, old);
+    }
+
+    fn renew_generation(&self, new: &mut Object, old: &Object) {
         meta::copy(new, old, "generation");
         if self.generation_grows(new, old) {
             Unstructured::edit(new).metadata().generation().set(old.generation() + 1);
@@ -514,27 +520,20 @@ impl Kind {
 
     fn generation_grows(&self, new: &Object, old: &Object) -> bool {
         let has_new_spec = || Unstructured::of(new).spec() != Unstructured::of(old).spec();
+        let has_new_field = |is_status_apart: bool| {
+            let is_apart = |name: &str| name == "metadata" || name == "status" && is_status_apart;
+            // By index: the fields of custom resources may have dots in their names.
+            let mut fields = (0..=u16::MAX).zip(self.ty.fields).filter(|(_, field)| !is_apart(field.name));
+            fields.any(|(index, _)| new.body.by_index(index) != old.body.by_index(index))
+        };
+
         match self.generation {
             Generation::Untracked | Generation::Constant => false,
             Generation::Spec | Generation::SpecChanges => has_new_spec(),
             Generation::SpecOrAnnotations => has_new_spec() || new.annotations() != old.annotations(),
-            Generation::Custom => {
-                let apart = |name: &str| name == "metadata" || name == "status" && self.has_status();
-                let mut fields = self.ty.fields.iter().enumerate().filter(|(_, field)| !apart(field.name));
-                fields.any(|(index, _)| {
-                    let index = u16::try_from(index).unwrap_or(u16::MAX);
-                    new.body.by_index(index) != old.body.by_index(index)
-                })
-            }
-            Generation::Content => {
-                let fields = self.ty.fields.iter().filter(|field| field.name != "metadata");
-                new.labels() != old.labels()
-                    || fields.into_iter().any(|field| new.body.get(field.name) != old.body.get(field.name))
-            }
-            Generation::Body => {
-                let mut fields = self.ty.fields.iter().filter(|field| !matches!(field.name, "metadata" | "status"));
-                fields.any(|field| new.body.get(field.name) != old.body.get(field.name))
-            }
+            Generation::Custom => has_new_field(self.has_status()),
+            Generation::Content => new.labels() != old.labels() || has_new_field(false),
+            Generation::Body => has_new_field(true),
         }
     }
 

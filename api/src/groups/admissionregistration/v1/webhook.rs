@@ -11,9 +11,9 @@ use apimachinery::{
     },
 };
 
-use super::{client_config, match_resources};
+use super::{client_config, match_resources, policy};
 use crate::groups::admissionregistration::expressions::Compiler;
-use crate::strategy::{Generation, Kind, Scope};
+use crate::strategy::{Generation, Kind};
 use crate::table::{Cell, age_column, integer, name_column};
 
 const SIDE_EFFECTS: [&str; 2] = ["None", "NoneOnDryRun"];
@@ -22,17 +22,12 @@ const REVIEWS: [&str; 2] = ["v1", "v1beta1"];
 
 /// What configurations of webhooks have in common.
 pub(super) const BASE: Kind = Kind {
-    group: "admissionregistration.k8s.io",
-    categories: &["api-extensions"],
-    scope: Scope::Cluster,
     columns: &[name_column(), integer("Webhooks", "The number of webhooks."), age_column()],
     cells,
     generation: Generation::Body,
-    unconditional_update: false,
     defaults,
     check,
-    check_create: super::check_not_static,
-    ..Kind::BASE
+    ..policy::BASE
 };
 
 /// A mutating webhook has all the fields of a validating one.

@@ -134,7 +134,7 @@ pub(crate) fn check_count_or_percent(value: Any<'_>, path: &Path<'_>, errors: &m
 }
 
 /// The wide cells: containers, images, selector.
-pub(super) fn wide_cells(object: &Object) -> [Cell; 3] {
+pub(crate) fn wide_cells<'a>(object: impl Into<Any<'a>>) -> [Cell; 3] {
     let spec = Deployment::like(object).spec();
     let [containers, images] = pod_template::container_cells(spec.template());
     let selector = spec.selector().as_node().and_then(LabelSelector::from_object).unwrap_or_default();

@@ -16,7 +16,7 @@ use apimachinery::{
 
 use crate::groups::core::v1::pod_spec::check_not_negative;
 use crate::strategy::{Generation, Kind, Subresource};
-use crate::table::{Cell, Column, age_column, column, name_column};
+use crate::table::{Cell, age_column, column, name_column};
 
 mod check;
 mod targets;
@@ -31,8 +31,16 @@ pub static KIND: Kind = Kind {
     plural: "horizontalpodautoscalers",
     short_names: &["hpa"],
     categories: &["all"],
-    subresources: SUBRESOURCES,
-    columns: COLUMNS,
+    subresources: &[Subresource::status("HorizontalPodAutoscaler")],
+    columns: &[
+        name_column(),
+        column("Reference", "The workload that is scaled."),
+        column("Targets", "The current and target value of each metric."),
+        column("MinPods", "The minimum number of replicas."),
+        column("MaxPods", "The maximum number of replicas."),
+        column("Replicas", "The current number of replicas."),
+        age_column(),
+    ],
     cells,
     generation: Generation::Spec,
     defaults,
@@ -42,21 +50,6 @@ pub static KIND: Kind = Kind {
     check_status_update,
     ..Kind::BASE.for_type(&types::AUTOSCALING_V2_HORIZONTAL_POD_AUTOSCALER)
 };
-
-/// The subresources, alike in all versions.
-pub(in crate::groups::autoscaling) const SUBRESOURCES: &[Subresource] =
-    &[Subresource::status("HorizontalPodAutoscaler")];
-
-/// The columns, alike in all versions.
-pub(in crate::groups::autoscaling) const COLUMNS: &[Column] = &[
-    name_column(),
-    column("Reference", "The workload that is scaled."),
-    column("Targets", "The current and target value of each metric."),
-    column("MinPods", "The minimum number of replicas."),
-    column("MaxPods", "The maximum number of replicas."),
-    column("Replicas", "The current number of replicas."),
-    age_column(),
-];
 
 fn defaults(autoscaler: &mut Struct) {
     let mut autoscaler = HorizontalPodAutoscaler::edit(autoscaler);

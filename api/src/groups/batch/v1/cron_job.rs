@@ -4,7 +4,6 @@ use apimachinery::{
     cron::Schedule,
     object::Object,
     schema::types,
-    selector::LabelSelector,
     time,
     validation::{Errors, Path, Value},
     value::Struct,
@@ -16,6 +15,7 @@ use apimachinery::{
 use jiff::Timestamp;
 
 use super::job;
+use crate::groups::apps::v1::workload;
 use crate::groups::core::v1::{
     pod_spec::{check_choice, check_not_negative},
     pod_template,
@@ -80,9 +80,7 @@ fn row(cron_job: &Object, now: Timestamp) -> Row {
         "" => "<none>".into(),
         last => Cell::Str(time::age(Some(last), now)),
     };
-    let job = spec.job_template().spec();
-    let [containers, images] = pod_template::container_cells(job.template());
-    let selector = job.selector().as_node().and_then(LabelSelector::from_object).unwrap_or_default();
+    let [containers, images, selector] = workload::wide_cells(spec.job_template());
     Row::of([
         cron_job.name().into(),
         spec.schedule().into(),
@@ -93,7 +91,7 @@ fn row(cron_job: &Object, now: Timestamp) -> Row {
         Row::age(cron_job, now),
         containers,
         images,
-        or_none(&selector.to_string()),
+        selector,
     ])
 }
 

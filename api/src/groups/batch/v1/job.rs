@@ -3,7 +3,6 @@
 use apimachinery::{
     object::Object,
     schema::types,
-    selector::LabelSelector,
     time,
     validation::Path,
     value::Struct,
@@ -14,9 +13,10 @@ use apimachinery::{
 };
 use jiff::Timestamp;
 
+use crate::groups::apps::v1::workload;
 use crate::groups::core::v1::pod_template;
 use crate::strategy::{Generation, Kind, SelectableField, Subresource, field_paths};
-use crate::table::{CONTAINERS, Cell, IMAGES, Row, SELECTOR, age_column, column, name_column, or_none};
+use crate::table::{CONTAINERS, Cell, IMAGES, Row, SELECTOR, age_column, column, name_column};
 use crate::warnings::Warnings;
 
 mod check;
@@ -139,9 +139,7 @@ fn is_true(job: Job<'_>, kind: &str) -> bool {
 }
 
 fn row(job: &Object, now: Timestamp) -> Row {
-    let spec = Job::of(job).spec();
-    let [containers, images] = pod_template::container_cells(spec.template());
-    let selector = spec.selector().as_node().and_then(LabelSelector::from_object).unwrap_or_default();
+    let [containers, images, selector] = workload::wide_cells(job);
     Row::of([
         job.name().into(),
         status_cell(job),
@@ -150,7 +148,7 @@ fn row(job: &Object, now: Timestamp) -> Row {
         Row::age(job, now),
         containers,
         images,
-        or_none(&selector.to_string()),
+        selector,
     ])
 }
 

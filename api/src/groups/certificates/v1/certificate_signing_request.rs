@@ -50,17 +50,16 @@ const USAGES: [&str; 23] = [
 
 const FIELDS: [SelectableField; 1] = [SelectableField::text("spec.signerName")];
 
-const fn part(name: &'static str) -> Subresource {
-    Subresource { name, group: "", version: "", kind: "CertificateSigningRequest", verbs: READ_AND_CHANGE }
-}
-
 /// The kind.
 pub static KIND: Kind = Kind {
     group: "certificates.k8s.io",
     plural: "certificatesigningrequests",
     short_names: &["csr"],
     scope: Scope::Cluster,
-    subresources: &[part("approval"), part("status")],
+    subresources: &[
+        Subresource::new("approval", "CertificateSigningRequest", READ_AND_CHANGE),
+        Subresource::status("CertificateSigningRequest"),
+    ],
     parts: &[Part { name: "approval", prepare: prepare_for_approval, check: conditions::check_kept }],
     selectable: &FIELDS,
     field_paths: &field_paths(&FIELDS),

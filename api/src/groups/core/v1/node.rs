@@ -36,10 +36,7 @@ pub static KIND: Kind = Kind {
     plural: "nodes",
     short_names: &["no"],
     scope: Scope::Cluster,
-    subresources: &[
-        Subresource { name: "proxy", group: "", version: "", kind: "NodeProxyOptions", verbs: PROXY_VERBS },
-        Subresource::status("Node"),
-    ],
+    subresources: &[Subresource::new("proxy", "NodeProxyOptions", PROXY_VERBS), Subresource::status("Node")],
     selectable: &FIELDS,
     field_paths: &field_paths(&FIELDS),
     columns: &[

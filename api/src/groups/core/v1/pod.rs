@@ -49,15 +49,15 @@ pub static KIND: Kind = Kind {
     short_names: &["po"],
     categories: &["all"],
     subresources: &[
-        connection("attach", "PodAttachOptions", &["create", "get"]),
+        Subresource::new("attach", "PodAttachOptions", &["create", "get"]),
         Subresource { name: "binding", group: "", version: "v1", kind: "Binding", verbs: &["create"] },
-        Subresource { name: "ephemeralcontainers", group: "", version: "", kind: "Pod", verbs: READ_AND_CHANGE },
+        Subresource::new("ephemeralcontainers", "Pod", READ_AND_CHANGE),
         Subresource { name: "eviction", group: "policy", version: "v1", kind: "Eviction", verbs: &["create"] },
-        connection("exec", "PodExecOptions", &["create", "get"]),
-        Subresource { name: "log", group: "", version: "", kind: "Pod", verbs: &["get"] },
-        connection("portforward", "PodPortForwardOptions", &["create", "get"]),
-        connection("proxy", "PodProxyOptions", PROXY_VERBS),
-        Subresource { name: "resize", group: "", version: "", kind: "Pod", verbs: READ_AND_CHANGE },
+        Subresource::new("exec", "PodExecOptions", &["create", "get"]),
+        Subresource::new("log", "Pod", &["get"]),
+        Subresource::new("portforward", "PodPortForwardOptions", &["create", "get"]),
+        Subresource::new("proxy", "PodProxyOptions", PROXY_VERBS),
+        Subresource::new("resize", "Pod", READ_AND_CHANGE),
         Subresource::status("Pod"),
     ],
     parts: &[
@@ -100,10 +100,6 @@ pub static KIND: Kind = Kind {
     warnings: |pod, warnings| pod_spec::warnings(PodTemplateSpec::like(pod), &Path::Root, warnings),
     ..Kind::BASE.for_type(&types::CORE_V1_POD)
 };
-
-const fn connection(name: &'static str, kind: &'static str, verbs: &'static [&'static str]) -> Subresource {
-    Subresource { name, group: "", version: "", kind, verbs }
-}
 
 fn defaults(pod: &mut Struct) {
     let mut pod = Pod::edit(pod);

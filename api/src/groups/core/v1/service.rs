@@ -5,7 +5,6 @@ use apimachinery::{
     names,
     object::Object,
     schema::types,
-    selector::LabelSelector,
     value::{Node, Struct},
     view::{
         List, View as _,
@@ -31,10 +30,7 @@ pub static KIND: Kind = Kind {
     plural: "services",
     short_names: &["svc"],
     categories: &["all"],
-    subresources: &[
-        Subresource { name: "proxy", group: "", version: "", kind: "ServiceProxyOptions", verbs: PROXY_VERBS },
-        Subresource::status("Service"),
-    ],
+    subresources: &[Subresource::new("proxy", "ServiceProxyOptions", PROXY_VERBS), Subresource::status("Service")],
     selectable: &FIELDS,
     field_paths: &field_paths(&FIELDS),
     columns: &[
@@ -192,13 +188,13 @@ fn keep_node_ports(spec: &mut ServiceSpecMut<'_>, old: ServiceSpec<'_>) {
 
 fn cells(service: &Object) -> Vec<Cell> {
     let spec = Service::of(service).spec();
-    let selector = spec.selector().as_map().map(LabelSelector::from_labels);
+
     vec![
         spec.type_().into(),
         or_none(spec.cluster_ip()),
         external(service).into(),
         ports(spec.ports()).into(),
-        or_none(&selector.map_or_default(|selector| selector.to_string())),
+        super::pod_template::label_cell(spec.selector()),
     ]
 }
 

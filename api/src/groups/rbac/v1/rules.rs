@@ -12,7 +12,7 @@ use apimachinery::{
 };
 
 use crate::strategy::Kind;
-use crate::table::{Cell, Column, age_column, column, name_column, wide};
+use crate::table::{Cell, age_column, column, name_column, wide};
 
 /// The group of these kinds, of roles and of users and groups as subjects.
 pub(super) const GROUP: &str = "rbac.authorization.k8s.io";
@@ -23,17 +23,23 @@ pub(super) const BASE: Kind =
 
 /// Columns of roles.
 
-/// Columns of bindings.
-pub(super) const BINDING_COLUMNS: &[Column] = &[
-    name_column(),
-    column("Role", "The role that is granted."),
-    age_column(),
-    wide("Users", "The users that it is granted to."),
-    wide("Groups", "The groups that it is granted to."),
-    wide("ServiceAccounts", "The service accounts that it is granted to."),
-];
+/// What both kinds of binding have in common.
+pub(super) const BINDING: Kind = Kind {
+    columns: &[
+        name_column(),
+        column("Role", "The role that is granted."),
+        age_column(),
+        wide("Users", "The users that it is granted to."),
+        wide("Groups", "The groups that it is granted to."),
+        wide("ServiceAccounts", "The service accounts that it is granted to."),
+    ],
+    cells: binding_cells,
+    defaults: binding_defaults,
+    check_update: check_binding_update,
+    ..BASE
+};
 
-pub(super) fn binding_cells(binding: &Object) -> Vec<Cell> {
+fn binding_cells(binding: &Object) -> Vec<Cell> {
     let role = RoleBinding::like(binding).role_ref();
     let subjects = RoleBinding::like(binding).subjects();
     let of_kind = |kind: &str| -> Cell {
@@ -93,7 +99,7 @@ fn check_rule(rule: PolicyRule<'_>, reach: Reach, path: &Path<'_>, errors: &mut 
 }
 
 /// Users and groups belong to the group of these kinds, service accounts to the core group.
-pub(super) fn binding_defaults(binding: &mut Struct) {
+fn binding_defaults(binding: &mut Struct) {
     let mut binding = RoleBinding::edit(binding);
     binding.role_ref().api_group().set_default(GROUP);
     for mut subject in binding.subjects().iter_mut() {
@@ -135,7 +141,7 @@ fn check_subject(subject: Subject<'_>, for_cluster: bool, path: &Path<'_>, error
 }
 
 /// What a binding gives never changes; only to whom.
-pub(super) fn check_binding_update(new: &Object, old: &Object, errors: &mut Errors) {
+fn check_binding_update(new: &Object, old: &Object, errors: &mut Errors) {
     let role = RoleBinding::like(new).role_ref();
     if role != RoleBinding::like(old).role_ref() {
         let shown = crate::meta::shown_in_full(role.as_node()).to_string().replacen("ApiGroup", "APIGroup", 1);
