@@ -8,6 +8,7 @@ use apimachinery::{
     schema::{FieldDef, FieldKind, Type},
     validation::{Errors, Path, Value, quoted},
     value::{Node, Struct},
+    view::meta::v1::ObjectMeta,
 };
 
 use crate::warnings::Warnings;
@@ -112,4 +113,13 @@ fn in_full(node: &Node) -> String {
         format!("\"{}{rest}\":{text}", first.to_uppercase())
     };
     format!("{{{}}}", value.ty().fields.iter().map(one).collect::<Vec<_>>().join(","))
+}
+
+/// Checks the metadata in the template of a claim, which may have only labels and annotations.
+pub(crate) fn check_claim_metadata(metadata: ObjectMeta<'_>, path: &Path<'_>, errors: &mut Errors) {
+    check_annotations(metadata.annotations().as_map(), &path.field("annotations"), errors);
+    check_labels(metadata.labels().as_map(), &path.field("labels"), errors);
+    for (field, _) in metadata.members().filter(|(field, _)| !matches!(*field, "annotations" | "labels")) {
+        errors.forbidden(&path.field(field), "cannot be set");
+    }
 }

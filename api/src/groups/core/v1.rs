@@ -20,4 +20,4 @@ pub mod service_account;
 
 pub(crate) mod pod_spec;
 
-mod resource_name;
+pub(crate) mod resource_name;

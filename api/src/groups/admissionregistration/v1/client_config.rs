@@ -4,7 +4,7 @@ use apimachinery::{
     names,
     validation::{Errors, Path},
     view::{
-        View as _,
+        List, View as _,
         admissionregistration::v1::{ServiceReference, WebhookClientConfig},
     },
 };
@@ -82,5 +82,22 @@ fn check_service(service: ServiceReference<'_>, path: &Path<'_>, errors: &mut Er
         for problem in names::dns1123_subdomain(segment) {
             errors.invalid(&path, text, format!("segment[{index}]: {problem}"));
         }
+    }
+}
+
+/// Checks the versions of the review that a webhook understands. One of them must be known to the server.
+pub(crate) fn check_review_versions(versions: List<'_, &str>, if_empty: &str, path: &Path<'_>, errors: &mut Errors) {
+    for (index, version) in versions.iter().enumerate() {
+        if versions.iter().take(index).any(|before| before == version) {
+            errors.invalid(&path.index(index), version, "duplicate version");
+        } else {
+            errors.check(&path.index(index), version, names::dns1035_label);
+        }
+    }
+
+    if versions.is_empty() {
+        errors.required(path, if_empty);
+    } else if !versions.contains("v1") && !versions.contains("v1beta1") {
+        errors.invalid(path, versions.shown(), "must include at least one of v1, v1beta1");
     }
 }

@@ -17,8 +17,6 @@ use crate::strategy::{Generation, Kind};
 use crate::table::{Cell, age_column, integer, name_column};
 
 const SIDE_EFFECTS: [&str; 2] = ["None", "NoneOnDryRun"];
-/// Versions of AdmissionReview that are spoken.
-const REVIEWS: [&str; 2] = ["v1", "v1beta1"];
 
 /// What configurations of webhooks have in common.
 pub(super) const BASE: Kind = Kind {
@@ -95,24 +93,7 @@ fn check_one(webhook: MutatingWebhook<'_>, path: &Path<'_>, errors: &mut Errors)
     client_config::check(webhook.client_config(), &path.field("clientConfig"), errors);
     let conditions = webhook.match_conditions();
     match_resources::check_conditions(conditions, &Compiler::new(false), &path.field("matchConditions"), errors);
-    check_reviews(webhook, &path.field("admissionReviewVersions"), errors);
-}
-
-fn check_reviews(webhook: MutatingWebhook<'_>, path: &Path<'_>, errors: &mut Errors) {
-    let versions = webhook.admission_review_versions().to_vec();
-    if versions.is_empty() {
-        errors.required(path, format!("must specify one of {}", REVIEWS.join(", ")));
-        return;
-    }
-    for (index, version) in versions.iter().enumerate() {
-        if versions[..index].contains(version) {
-            errors.invalid(&path.index(index), *version, "duplicate version");
-            continue;
-        }
-        errors.check(&path.index(index), version, names::dns1035_label);
-    }
-    if !versions.iter().any(|version| REVIEWS.contains(version)) {
-        let value = webhook.admission_review_versions().shown();
-        errors.invalid(path, value, format!("must include at least one of {}", REVIEWS.join(", ")));
-    }
+    let versions = webhook.admission_review_versions();
+    let if_empty = "must specify one of v1, v1beta1";
+    client_config::check_review_versions(versions, if_empty, &path.field("admissionReviewVersions"), errors);
 }

@@ -30,9 +30,14 @@ pub static KIND: Kind = Kind {
 fn check(request: &apimachinery::Object, errors: &mut Errors) {
     let path = Path::SPEC.field("expirationSeconds");
     let seconds = TokenRequest::of(request).spec().expiration_seconds().unwrap_or(SECONDS_DEFAULT);
+    check_lifetime(seconds, &path, errors);
+}
+
+/// Checks the lifetime of a token, wherever one is requested.
+pub(crate) fn check_lifetime(seconds: i64, path: &Path<'_>, errors: &mut Errors) {
     if seconds < SECONDS_MIN {
-        errors.invalid(&path, seconds, "may not specify a duration less than 10 minutes");
+        errors.invalid(path, seconds, "may not specify a duration less than 10 minutes");
     } else if seconds > SECONDS_MAX {
-        errors.invalid(&path, seconds, "may not specify a duration larger than 2^32 seconds");
+        errors.invalid(path, seconds, "may not specify a duration larger than 2^32 seconds");
     }
 }

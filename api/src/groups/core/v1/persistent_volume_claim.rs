@@ -17,7 +17,7 @@ use apimachinery::{
     },
 };
 
-use super::resource_name::{check_amount, check_positive, entries, read};
+use super::resource_name::{check_amount, check_positive, entries, is_native, read};
 use crate::meta::check_unchanged;
 use crate::strategy::{Kind, Subresource};
 use crate::table::{Cell, age_column, column, name_column, wide};
@@ -348,8 +348,7 @@ fn check_status_update(new: &Object, _: &Object, errors: &mut Errors) {
 /// Of Kubernetes' own resources a volume has storage only.
 fn check_storage_name(name: &str, path: &Path<'_>, errors: &mut Errors) {
     let problems = names::qualified_name(name);
-    let native = !name.contains('/') || name.contains("kubernetes.io/");
-    if problems.is_empty() && native && name != "storage" {
+    if problems.is_empty() && is_native(name) && name != "storage" {
         errors.not_supported(path, name, &["storage"]);
     }
     errors.invalid_each(path, name, problems);

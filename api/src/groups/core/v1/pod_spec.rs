@@ -183,5 +183,13 @@ fn check_dns(spec: PodSpec<'_>, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
+/// Checks a reference to a container's port, which is its number or its name.
+pub(crate) fn check_port_or_name(port: Any<'_>, path: &Path<'_>, errors: &mut Errors) {
+    match port.as_str() {
+        Some(name) => errors.check(path, name, names::port_name),
+        None => errors.check_port(path, port.as_i64().unwrap_or(0)),
+    }
+}
+
 #[cfg(test)]
 mod tests;

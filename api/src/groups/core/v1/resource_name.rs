@@ -57,7 +57,7 @@ pub(super) fn is_overcommit_allowed(name: &str) -> bool {
 }
 
 /// Whether it is a resource of a third party, which a quota can name with `requests.` in front.
-pub(super) fn is_extended(name: &str) -> bool {
+pub(crate) fn is_extended(name: &str) -> bool {
     !is_native(name) && !name.starts_with("requests.") && names::qualified_name(&format!("requests.{name}")).is_empty()
 }
 

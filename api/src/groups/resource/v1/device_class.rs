@@ -1,7 +1,6 @@
 //! `DeviceClass`: a category of devices that claims request by name.
 
 use apimachinery::{
-    names,
     object::Object,
     schema::types,
     validation::{Errors, Path},
@@ -9,6 +8,7 @@ use apimachinery::{
 };
 
 use super::configuration::{self, CONFIGURATIONS_MAX};
+use crate::groups::core::v1::resource_name::is_extended;
 use crate::strategy::{Generation, Kind, Scope};
 
 /// The kind.
@@ -36,12 +36,6 @@ fn check(class: &Object, errors: &mut Errors) {
     if let Some(name) = name.filter(|name| !is_extended(name)) {
         errors.invalid(&path.field("extendedResourceName"), name, "must be a valid extended resource name");
     }
-}
-
-/// Whether a resource is neither Kubernetes' own nor a quota on one.
-fn is_extended(name: &str) -> bool {
-    let native = !name.contains('/') || name.contains("kubernetes.io/");
-    !native && !name.starts_with("requests.") && names::qualified_name(&format!("requests.{name}")).is_empty()
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use apimachinery::{
 
 use super::device_claim;
 use crate::groups::immutable;
-use crate::meta::{check_annotations, check_labels};
+use crate::meta::check_claim_metadata;
 use crate::strategy::Kind;
 
 /// The kind.
@@ -24,13 +24,8 @@ pub static KIND: Kind = Kind {
 
 fn check_create(template: &Object, errors: &mut Errors) {
     let path = Path::SPEC;
-    let metadata = path.field("metadata");
     let template = ResourceClaimTemplate::of(template).spec();
-    check_annotations(template.metadata().annotations().as_map(), &metadata.field("annotations"), errors);
-    check_labels(template.metadata().labels().as_map(), &metadata.field("labels"), errors);
-    for (field, _) in template.metadata().members().filter(|(field, _)| !matches!(*field, "annotations" | "labels")) {
-        errors.forbidden(&metadata.field(field), "cannot be set");
-    }
+    check_claim_metadata(template.metadata(), &path.field("metadata"), errors);
     device_claim::check(template.spec(), &path.field("spec"), errors);
 }
 

@@ -11,13 +11,12 @@ use apimachinery::{
     },
 };
 
+use crate::groups::authentication::v1::token_request::check_lifetime;
 use crate::meta::{check_immutable, check_unchanged};
 use crate::strategy::{Generation, Kind, Scope};
 use crate::table::{Cell, age_column, boolean, column, name_column};
 use crate::warnings::Warnings;
 
-const SECONDS_MIN: i64 = 10 * 60;
-const SECONDS_MAX: i64 = 1 << 32;
 const UPDATE_PERIOD_MIN: i64 = 10;
 
 /// The kind.
@@ -125,15 +124,8 @@ fn check_tokens(requests: List<'_, TokenRequest<'_>>, path: &Path<'_>, errors: &
         if requests.iter().take(index).any(|before| before.audience() == audience) {
             errors.duplicate(&path.field("audience"), audience);
         }
-        let path = path.field("expirationSeconds");
-        match request.expiration_seconds() {
-            Some(seconds) if seconds < SECONDS_MIN => {
-                errors.invalid(&path, seconds, "may not specify a duration less than 10 minutes");
-            }
-            Some(seconds) if seconds > SECONDS_MAX => {
-                errors.invalid(&path, seconds, "may not specify a duration larger than 2^32 seconds");
-            }
-            _ => {}
+        if let Some(seconds) = request.expiration_seconds() {
+            check_lifetime(seconds, &path.field("expirationSeconds"), errors);
         }
     }
 }

@@ -218,21 +218,8 @@ fn check_conversion_webhook(spec: CustomResourceDefinitionSpec<'_>, path: &Path<
         }
         None => errors.required(&path.field("webhookClientConfig"), "required when strategy is set to Webhook"),
     }
-    let path = path.field("conversionReviewVersions");
-    let list = spec.conversion().webhook().conversion_review_versions();
-    let versions = list.to_vec();
-    for (index, version) in versions.iter().enumerate() {
-        if versions[..index].contains(version) {
-            errors.invalid(&path.index(index), *version, "duplicate version");
-        } else {
-            errors.check(&path.index(index), version, names::dns1035_label);
-        }
-    }
-    if versions.is_empty() {
-        errors.required(&path, "");
-    } else if !versions.iter().any(|version| ["v1", "v1beta1"].contains(version)) {
-        errors.invalid(&path, list.shown(), "must include at least one of v1, v1beta1");
-    }
+    let versions = spec.conversion().webhook().conversion_review_versions();
+    client_config::check_review_versions(versions, "", &path.field("conversionReviewVersions"), errors);
 }
 
 /// Whether all versions have the same in a field.

@@ -14,7 +14,7 @@ use apimachinery::{
     },
 };
 
-use crate::groups::core::v1::pod_spec::check_container_resource_name;
+use crate::groups::core::v1::pod_spec::{check_container_resource_name, check_not_negative};
 
 const PERIOD_MAX: i64 = 1800;
 const WINDOW_MAX: i64 = 3600;
@@ -24,9 +24,7 @@ pub(super) fn autoscaler(autoscaler: &Object, errors: &mut Errors) {
     let path = Path::SPEC;
     let spec = HorizontalPodAutoscaler::of(autoscaler).spec();
     let (min, max) = (spec.min_replicas(), spec.max_replicas());
-    if let Some(min) = min.filter(|min| *min < 0) {
-        errors.invalid(&path.field("minReplicas"), min, "must be greater than or equal to 0");
-    }
+    check_not_negative(min, &path.field("minReplicas"), errors);
     if max < 1 {
         errors.invalid(&path.field("maxReplicas"), max, "must be greater than 0");
     }

@@ -14,10 +14,9 @@ use apimachinery::{
 
 use super::container::check_relative;
 use super::environment::{FILE_FIELDS, check_field, check_resource};
+use crate::groups::authentication::v1::token_request::check_lifetime;
 use crate::groups::certificates::v1::{pod_certificate_request, signer_name};
 
-/// The longest life of a token in seconds.
-const TOKEN_MAX: i64 = 1 << 32;
 const KEY_TYPES: [&str; 6] = ["RSA3072", "RSA4096", "ECDSAP256", "ECDSAP384", "ECDSAP521", "ED25519"];
 
 fn check_mode(mode: Option<i64>, path: &Path<'_>, errors: &mut Errors) {
@@ -112,13 +111,7 @@ pub(super) fn check_projected(source: ProjectedVolumeSource<'_>, volume: &Path<'
 /// Kubernetes tells the path of the file as if it were the volume's.
 fn check_token(source: ServiceAccountTokenProjection<'_>, path: &Path<'_>, volume: &Path<'_>, errors: &mut Errors) {
     let seconds = source.expiration_seconds().unwrap_or(3600);
-    let seconds_path = path.field("expirationSeconds");
-    if seconds < 600 {
-        errors.invalid(&seconds_path, seconds, "may not specify a duration less than 10 minutes");
-    }
-    if seconds > TOKEN_MAX {
-        errors.invalid(&seconds_path, seconds, "may not specify a duration larger than 2^32 seconds");
-    }
+    check_lifetime(seconds, &path.field("expirationSeconds"), errors);
     errors.check_not_empty(&volume.field("path"), source.path());
     check_file_path(source.path(), &volume.field("path"), errors);
 }

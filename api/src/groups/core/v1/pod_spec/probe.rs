@@ -1,15 +1,14 @@
 //! Validation of probes and lifecycle hooks.
 
 use apimachinery::{
-    names,
     validation::{Errors, Path},
     view::{
-        Any, View as _,
+        View as _,
         core::v1::{HTTPGetAction, Lifecycle, LifecycleHandler, PodSpec, Probe, SleepAction},
     },
 };
 
-use super::{check_choice, check_listed, check_not_negative};
+use super::{check_choice, check_listed, check_not_negative, check_port_or_name};
 
 /// Checks a probe; `name` is its field.
 pub(super) fn check(probe: Probe<'_>, name: &str, path: &Path<'_>, errors: &mut Errors) {
@@ -90,7 +89,7 @@ fn check_handler(holder: Probe<'_>, path: &Path<'_>, errors: &mut Errors) {
         match name {
             "exec" if holder.exec().command().is_empty() => errors.required(&path.field("command"), ""),
             "httpGet" => check_http(holder.http_get(), &path, errors),
-            "tcpSocket" => check_target(holder.tcp_socket().port(), &path, errors),
+            "tcpSocket" => check_port_or_name(holder.tcp_socket().port(), &path.field("port"), errors),
             "grpc" => errors.check_port(&path.field("port"), holder.grpc().port()),
             _ => {}
         }
@@ -102,7 +101,7 @@ fn check_handler(holder: Probe<'_>, path: &Path<'_>, errors: &mut Errors) {
 
 fn check_http(handler: HTTPGetAction<'_>, path: &Path<'_>, errors: &mut Errors) {
     errors.check_not_empty(&path.field("path"), handler.path());
-    check_target(handler.port(), path, errors);
+    check_port_or_name(handler.port(), &path.field("port"), errors);
     check_choice(handler.scheme(), &["HTTP", "HTTPS"], &path.field("scheme"), errors);
     for header in handler.http_headers() {
         let name = header.name();
@@ -111,14 +110,5 @@ fn check_http(handler: HTTPGetAction<'_>, path: &Path<'_>, errors: &mut Errors) 
             let detail = "a valid HTTP header must consist of alphanumeric characters or '-' (e.g. 'X-Header-Name', regex used for validation is '[-A-Za-z0-9]+')";
             errors.invalid(&path.field("httpHeaders"), name, detail);
         }
-    }
-}
-
-/// A port is a number or the name of one of the container's ports.
-fn check_target(port: Any<'_>, path: &Path<'_>, errors: &mut Errors) {
-    let path = path.field("port");
-    match port.as_str() {
-        Some(name) => errors.check(&path, name, names::port_name),
-        None => errors.check_port(&path, port.as_i64().unwrap_or(0)),
     }
 }

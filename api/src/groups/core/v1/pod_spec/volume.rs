@@ -175,15 +175,7 @@ fn check_ephemeral(source: EphemeralVolumeSource<'_>, path: &Path<'_>, errors: &
         errors.required(&path, "");
         return;
     };
-    let metadata_path = path.field("metadata");
-    let metadata = claim.metadata();
-    meta::check_annotations(metadata.annotations().as_map(), &metadata_path.field("annotations"), errors);
-    meta::check_labels(metadata.labels().as_map(), &metadata_path.field("labels"), errors);
-    for (field, _) in metadata.members() {
-        if !matches!(field, "annotations" | "labels") {
-            errors.forbidden(&metadata_path.field(field), "cannot be set");
-        }
-    }
+    meta::check_claim_metadata(claim.metadata(), &path.field("metadata"), errors);
     if let Some(spec) = claim.spec().present() {
         persistent_volume_claim::check_spec(spec, &path.field("spec"), errors);
     }

@@ -15,7 +15,7 @@ use apimachinery::{
 
 use super::addresses::check_addresses;
 use super::{EXTERNAL, is_reached_from_outside, needs_health_check};
-use crate::groups::core::v1::pod_spec::check_choice;
+use crate::groups::core::v1::pod_spec::{check_choice, check_port_or_name};
 use crate::meta::{check_ratcheted, shown};
 
 const TOPOLOGY_MODE: &str = "service.kubernetes.io/topology-mode";
@@ -183,10 +183,7 @@ fn check_ports(ports: List<'_, ServicePort<'_>>, path: &Path<'_>, errors: &mut E
         }
         errors.check_port(&path.field("port"), port.port());
         check_choice(port.protocol(), &["SCTP", "TCP", "UDP"], &path.field("protocol"), errors);
-        match port.target_port().as_str() {
-            Some(name) => errors.check(&path.field("targetPort"), name, names::port_name),
-            None => errors.check_port(&path.field("targetPort"), port.target_port().as_i64().unwrap_or(0)),
-        }
+        check_port_or_name(port.target_port(), &path.field("targetPort"), errors);
         errors.check_if_set(&path.field("appProtocol"), port.app_protocol(), names::qualified_name);
     }
 }
