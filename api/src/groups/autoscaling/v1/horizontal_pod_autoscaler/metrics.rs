@@ -2,104 +2,14 @@
 
 use serde_json::{Map, Value};
 
-/// For each source of a metric: the flat names of its fields, and where they are in version 2.
-type Fields = [(&'static str, &'static [(&'static str, &'static [&'static str])]); 5];
+/// A field's name in the flat form, and its path in version 2.
+type Field = (&'static str, &'static [&'static str]);
 
-/// How the fields of a wished metric are called.
-const SPEC: Fields = [
-    (
-        "object",
-        &[
-            ("target", &["describedObject"]),
-            ("metricName", &["metric", "name"]),
-            ("targetValue", &["target", "value"]),
-            ("selector", &["metric", "selector"]),
-            ("averageValue", &["target", "averageValue"]),
-        ],
-    ),
-    (
-        "pods",
-        &[
-            ("metricName", &["metric", "name"]),
-            ("targetAverageValue", &["target", "averageValue"]),
-            ("selector", &["metric", "selector"]),
-        ],
-    ),
-    (
-        "resource",
-        &[
-            ("name", &["name"]),
-            ("targetAverageUtilization", &["target", "averageUtilization"]),
-            ("targetAverageValue", &["target", "averageValue"]),
-        ],
-    ),
-    (
-        "containerResource",
-        &[
-            ("name", &["name"]),
-            ("targetAverageUtilization", &["target", "averageUtilization"]),
-            ("targetAverageValue", &["target", "averageValue"]),
-            ("container", &["container"]),
-        ],
-    ),
-    (
-        "external",
-        &[
-            ("metricName", &["metric", "name"]),
-            ("metricSelector", &["metric", "selector"]),
-            ("targetValue", &["target", "value"]),
-            ("targetAverageValue", &["target", "averageValue"]),
-        ],
-    ),
-];
-
-/// How the fields of a measured metric are called.
-const STATUS: Fields = [
-    (
-        "object",
-        &[
-            ("target", &["describedObject"]),
-            ("metricName", &["metric", "name"]),
-            ("currentValue", &["current", "value"]),
-            ("selector", &["metric", "selector"]),
-            ("averageValue", &["current", "averageValue"]),
-        ],
-    ),
-    (
-        "pods",
-        &[
-            ("metricName", &["metric", "name"]),
-            ("currentAverageValue", &["current", "averageValue"]),
-            ("selector", &["metric", "selector"]),
-        ],
-    ),
-    (
-        "resource",
-        &[
-            ("name", &["name"]),
-            ("currentAverageUtilization", &["current", "averageUtilization"]),
-            ("currentAverageValue", &["current", "averageValue"]),
-        ],
-    ),
-    (
-        "containerResource",
-        &[
-            ("name", &["name"]),
-            ("currentAverageUtilization", &["current", "averageUtilization"]),
-            ("currentAverageValue", &["current", "averageValue"]),
-            ("container", &["container"]),
-        ],
-    ),
-    (
-        "external",
-        &[
-            ("metricName", &["metric", "name"]),
-            ("metricSelector", &["metric", "selector"]),
-            ("currentValue", &["current", "value"]),
-            ("currentAverageValue", &["current", "averageValue"]),
-        ],
-    ),
-];
+const DESCRIBED_OBJECT: Field = ("target", &["describedObject"]);
+const CONTAINER: Field = ("container", &["container"]);
+const NAME: Field = ("name", &["name"]);
+const METRIC_NAME: Field = ("metricName", &["metric", "name"]);
+const SELECTOR: Field = ("selector", &["metric", "selector"]);
 
 /// Which half of an autoscaler a metric belongs to.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -109,11 +19,28 @@ pub(super) enum Half {
 }
 
 impl Half {
-    const fn fields(self) -> &'static Fields {
-        match self {
-            Self::Wish => &SPEC,
-            Self::Status => &STATUS,
-        }
+    /// Each source of a metric with its fields.
+    fn fields(self) -> [(&'static str, Vec<Field>); 5] {
+        let [value, average, utilization]: [Field; 3] = match self {
+            Self::Wish => [
+                ("targetValue", &["target", "value"]),
+                ("targetAverageValue", &["target", "averageValue"]),
+                ("targetAverageUtilization", &["target", "averageUtilization"]),
+            ],
+            Self::Status => [
+                ("currentValue", &["current", "value"]),
+                ("currentAverageValue", &["current", "averageValue"]),
+                ("currentAverageUtilization", &["current", "averageUtilization"]),
+            ],
+        };
+
+        [
+            ("object", vec![DESCRIBED_OBJECT, METRIC_NAME, value, SELECTOR, ("averageValue", average.1)]),
+            ("pods", vec![METRIC_NAME, average, SELECTOR]),
+            ("resource", vec![NAME, utilization, average]),
+            ("containerResource", vec![NAME, utilization, average, CONTAINER]),
+            ("external", vec![METRIC_NAME, ("metricSelector", SELECTOR.1), value, average]),
+        ]
     }
 }
 
@@ -124,13 +51,13 @@ pub(super) fn flat(metric: &Value, half: Half) -> Value {
     for (source, fields) in half.fields() {
         let Some(nested) = metric.get(source) else { continue };
         let mut flat = Map::new();
-        for (name, path) in *fields {
+        for (name, path) in fields {
             let found = path.iter().try_fold(nested, |value, step| value.get(step));
             if let Some(found) = found {
-                flat.insert((*name).to_owned(), found.clone());
+                flat.insert(name.to_owned(), found.clone());
             }
         }
-        out.insert((*source).to_owned(), flat.into());
+        out.insert(source.to_owned(), flat.into());
     }
     out.into()
 }
@@ -142,7 +69,7 @@ pub(super) fn nested(metric: &Value, half: Half) -> Value {
     for (source, fields) in half.fields() {
         let Some(flat) = metric.get(source) else { continue };
         let mut nested = Value::Object(Map::new());
-        for (name, path) in *fields {
+        for (name, path) in fields {
             if let Some(found) = flat.get(name) {
                 *path.iter().fold(&mut nested, |value, step| &mut value[*step]) = found.clone();
             }
@@ -150,7 +77,7 @@ pub(super) fn nested(metric: &Value, half: Half) -> Value {
         if half == Half::Wish {
             nested["target"]["type"] = target_type(&nested["target"]).into();
         }
-        out.insert((*source).to_owned(), nested);
+        out.insert(source.to_owned(), nested);
     }
     out.into()
 }
