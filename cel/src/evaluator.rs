@@ -247,7 +247,6 @@ fn dispatch<'a>(cx: &Context<'a, '_>, call: &'a Call, args: &[Value<'a>]) -> Eva
         // A function may read all of a string, whatever it costs.
         cx.work(args.iter().map(|arg| arg.byte_length()).sum::<usize>() / BYTES_PER_STEP)?;
     }
-    cx.prepared.set(call.prepared.as_deref());
     cx.charge(call.fixed_cost.unwrap_or_else(|| overload.cost.map_or(1, |cost| cost(cx, args))))?;
     (overload.run)(cx, args)
 }

@@ -82,7 +82,7 @@ impl Overload {
     }
 
     /// Runs `prepare` at compile time if argument `index` (a receiver is 0) is a string literal. Its error is reported at
-    /// that argument, and its result is available as [`Context::prepared`].
+    /// that argument, and its result is kept with the call, from which constants are folded.
     pub fn prepare(&mut self, index: usize, prepare: Prepare) -> &mut Self {
         self.prepare = Some((index, prepare));
         self

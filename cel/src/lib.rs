@@ -33,7 +33,7 @@ pub use function::{Estimate, Implementation, Library, Operand, Overload, Prepare
 pub use program::{Outcome, Program};
 pub use time::Timestamp;
 pub use types::{Field, ListKind, ObjectType, RESERVED, Schema, Shape, Type, escape};
-pub use value::{Activation, Context, List, Map, Opaque, Value};
+pub use value::{Activation, AnyEq, Context, List, Map, Opaque, Value};
 
 #[cfg(test)]
 mod tests;

@@ -5,7 +5,7 @@
 
 mod aggregates;
 mod authorization;
-mod cost;
+pub(crate) mod cost;
 mod formats;
 mod interpolation;
 mod lists;

@@ -5,6 +5,7 @@ mod operators;
 mod optionals;
 mod time;
 
+use crate::library::cost::{only, read_once};
 use crate::{Context, Error, Estimate, Library, Operand, Type, Value, traversal_cost};
 
 const A: Type = Type::Param("A");
@@ -25,18 +26,18 @@ pub(crate) fn declare(library: &mut Library) {
             Ok(Value::Bool(args[0].as_str()?.contains(args[1].as_str()?)))
         })
         .cost(|_, args| search_cost(args[0].size(), args[1].size()))
-        .estimate(|args| costing(search_cost(args[0].size, args[1].size)));
+        .estimate(|args| only(search_cost(args[0].size, args[1].size)));
     library
         .member("startsWith", &strings, Type::Bool, |_, args| {
             Ok(Value::Bool(args[0].as_str()?.starts_with(args[1].as_str()?)))
         })
-        .cost(first_traversal)
+        .cost(read_once)
         .estimate(second_traversal);
     library
         .member("endsWith", &strings, Type::Bool, |_, args| {
             Ok(Value::Bool(args[0].as_str()?.ends_with(args[1].as_str()?)))
         })
-        .cost(first_traversal)
+        .cost(read_once)
         .estimate(second_traversal);
 }
 
@@ -44,18 +45,10 @@ fn size<'a>(_: &Context<'a, '_>, args: &[Value<'a>]) -> Result<Value<'a>, Error>
     Ok(Value::Int(args[0].size().cast_signed()))
 }
 
-fn costing(cost: u64) -> Estimate {
-    Estimate { cost, size: None }
-}
-
 fn search_cost(text: u64, wanted: u64) -> u64 {
     traversal_cost(text).saturating_mul(traversal_cost(wanted))
 }
 
-fn first_traversal(_: &Context<'_, '_>, args: &[Value<'_>]) -> u64 {
-    traversal_cost(args[0].size())
-}
-
 fn second_traversal(args: &[Operand]) -> Estimate {
-    costing(traversal_cost(args[1].size))
+    only(traversal_cost(args[1].size))
 }

@@ -63,13 +63,22 @@ pub enum Value<'a> {
     Opaque(&'a dyn Opaque),
 }
 
+/// Equality for values whose type is known only at run time.
+pub trait AnyEq: Any {
+    /// Whether it equals `other`, which may have any type.
+    fn eq_any(&self, other: &dyn Any) -> bool;
+}
+
+impl<T: Any + PartialEq> AnyEq for T {
+    fn eq_any(&self, other: &dyn Any) -> bool {
+        other.downcast_ref() == Some(self)
+    }
+}
+
 /// A value of a library's type, such as a URL.
-pub trait Opaque: Any + fmt::Debug {
+pub trait Opaque: AnyEq + fmt::Debug {
     /// The name in [`Type::Opaque`](crate::Type::Opaque).
     fn type_name(&self) -> &'static str;
-
-    /// Whether it equals `other`, which may have any type.
-    fn equals(&self, other: &dyn Any) -> bool;
 
     /// The size for run-time costs.
     fn size(&self) -> u64 {

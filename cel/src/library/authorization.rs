@@ -1,7 +1,5 @@
 //! Kubernetes' authorizer library: `authorizer.group('').resource('pods').check('get').allowed()`.
 
-use std::any::Any;
-
 use apimachinery::names;
 
 use super::cost::{NEW_LIST, TRAVERSAL, only, scaled};
@@ -35,10 +33,6 @@ impl Opaque for Builder {
         self.type_name
     }
 
-    fn equals(&self, other: &dyn Any) -> bool {
-        other.downcast_ref() == Some(self)
-    }
-
     fn heap_bytes(&self) -> usize {
         let Check { group, resource, subresource, namespace, name, field_selector, label_selector, .. } = &self.check;
         let parts = [group, resource, subresource, namespace, name, field_selector, label_selector];
@@ -49,10 +43,6 @@ impl Opaque for Builder {
 impl Opaque for Decision {
     fn type_name(&self) -> &'static str {
         DECISION_NAME
-    }
-
-    fn equals(&self, other: &dyn Any) -> bool {
-        other.downcast_ref() == Some(self)
     }
 }
 

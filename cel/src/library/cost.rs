@@ -14,12 +14,12 @@ pub(super) fn scaled(size: u64, factor: f64) -> u64 {
 }
 
 /// An estimate for a result of unknown size.
-pub(super) fn only(cost: u64) -> Estimate {
+pub(crate) fn only(cost: u64) -> Estimate {
     Estimate { cost, size: None }
 }
 
 /// The cost of reading the first argument.
-pub(super) fn read_once(_: &Context<'_, '_>, arguments: &[Value<'_>]) -> u64 {
+pub(crate) fn read_once(_: &Context<'_, '_>, arguments: &[Value<'_>]) -> u64 {
     traversal_cost(arguments[0].size())
 }
 

@@ -1,7 +1,5 @@
 //! Kubernetes' library of named string formats.
 
-use std::any::Any;
-
 use apimachinery::names;
 use apimachinery::structural::is_of_format;
 
@@ -20,13 +18,15 @@ struct Format {
     problems: fn(&str) -> Vec<String>,
 }
 
+impl PartialEq for Format {
+    fn eq(&self, other: &Self) -> bool {
+        self.name == other.name
+    }
+}
+
 impl Opaque for Format {
     fn type_name(&self) -> &'static str {
         NAME
-    }
-
-    fn equals(&self, other: &dyn Any) -> bool {
-        other.downcast_ref::<Self>().is_some_and(|other| other.name == self.name)
     }
 }
 

@@ -1,6 +1,5 @@
 //! Kubernetes' libraries for IP addresses and CIDR ranges.
 
-use std::any::Any;
 use std::net::IpAddr;
 
 use apimachinery::cidr::Cidr;
@@ -20,10 +19,6 @@ impl Opaque for IpAddr {
         IP_NAME
     }
 
-    fn equals(&self, other: &dyn Any) -> bool {
-        other.downcast_ref() == Some(self)
-    }
-
     fn size(&self) -> u64 {
         if self.is_ipv4() { 4 } else { 16 }
     }
@@ -32,10 +27,6 @@ impl Opaque for IpAddr {
 impl Opaque for Cidr {
     fn type_name(&self) -> &'static str {
         CIDR_NAME
-    }
-
-    fn equals(&self, other: &dyn Any) -> bool {
-        other.downcast_ref() == Some(self)
     }
 
     fn size(&self) -> u64 {

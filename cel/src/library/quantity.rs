@@ -1,6 +1,5 @@
 //! Kubernetes' library for resource quantities.
 
-use std::any::Any;
 use std::cmp::Ordering;
 
 use apimachinery::quantity::{ParseError, Quantity};
@@ -113,10 +112,6 @@ impl Eq for Amount {}
 impl Opaque for Amount {
     fn type_name(&self) -> &'static str {
         NAME
-    }
-
-    fn equals(&self, other: &dyn Any) -> bool {
-        other.downcast_ref() == Some(self)
     }
 }
 

@@ -1,7 +1,5 @@
 //! Kubernetes' library for semantic versions.
 
-use std::any::Any;
-
 use super::cost;
 use crate::{Context, Error, Library, Opaque, Type, Value};
 
@@ -15,10 +13,6 @@ const SEMVER: Type = Type::Opaque(NAME);
 impl Opaque for Version {
     fn type_name(&self) -> &'static str {
         NAME
-    }
-
-    fn equals(&self, other: &dyn Any) -> bool {
-        other.downcast_ref() == Some(self)
     }
 
     fn heap_bytes(&self) -> usize {

@@ -1,7 +1,5 @@
 //! Kubernetes' URL library.
 
-use std::any::Any;
-
 use super::{collect, cost};
 use crate::{Context, Error, Library, Opaque, Type, Value};
 
@@ -15,10 +13,6 @@ const URL: Type = Type::Opaque(NAME);
 impl Opaque for Url {
     fn type_name(&self) -> &'static str {
         NAME
-    }
-
-    fn equals(&self, other: &dyn Any) -> bool {
-        other.downcast_ref() == Some(self)
     }
 
     fn heap_bytes(&self) -> usize {

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use apimachinery::time::parse_duration;
 
-use super::{A, first_traversal};
+use super::A;
 use crate::Type::{Bool, Bytes, Double, Duration, Int, Uint};
+use crate::library::cost::read_once;
 use crate::{Context, Error, Estimate, Implementation, Library, Timestamp, Type, Value, traversal_cost};
 
 pub(super) fn declare(library: &mut Library) {
@@ -28,11 +29,11 @@ pub(super) fn declare(library: &mut Library) {
     }
     library
         .global("string", &[Bytes], Type::String, text)
-        .cost(first_traversal)
+        .cost(read_once)
         .estimate(|args| Estimate { cost: traversal_cost(args[0].size), size: Some(args[0].size) });
     library
         .global("bytes", &[Type::String], Bytes, |_, args| Ok(Value::Bytes(args[0].as_str()?.as_bytes())))
-        .cost(first_traversal)
+        .cost(read_once)
         .estimate(|args| Estimate { cost: traversal_cost(args[0].size), size: Some(args[0].size.saturating_mul(4)) });
     library
         .global("duration", &[Type::String], Duration, to_duration)

@@ -2,8 +2,9 @@
 
 use std::cmp::Ordering;
 
-use super::{A, B, costing};
+use super::{A, B};
 use crate::Type::{Bool, Bytes, Double, Duration, Int, Timestamp, Uint};
+use crate::library::cost::only;
 use crate::value::BYTES_PER_STEP;
 use crate::{Context, Error, Estimate, Implementation, Library, Operand, Type, Value, traversal_cost};
 
@@ -16,7 +17,7 @@ pub(super) fn declare(library: &mut Library) {
     library
         .global("@in", &[A, Type::list(A)], Bool, |cx, args| args[1].as_list()?.contains(cx, args[0]).map(Value::Bool))
         .cost(|_, args| args[1].size())
-        .estimate(|args| costing(args[1].size));
+        .estimate(|args| only(args[1].size));
     library.global("@in", &[A, Type::map(A, B)], Bool, |cx, args| {
         Ok(Value::Bool(args[1].as_map()?.get(cx, args[0])?.is_some()))
     });
@@ -69,7 +70,7 @@ fn declare_comparisons(library: &mut Library) {
         .global("_==_", &[A, A], Bool, |cx, args| args[0].equals(cx, args[1]).map(Value::Bool))
         .cost(comparison_cost)
         .estimate(|args| match (&args[0].ty, &args[1].ty) {
-            (Type::Opaque(a), Type::Opaque(b)) if a == b => costing(1),
+            (Type::Opaque(a), Type::Opaque(b)) if a == b => only(1),
             _ => comparison_estimate(args),
         });
     library
@@ -118,5 +119,5 @@ fn comparison_cost(_: &Context<'_, '_>, args: &[Value<'_>]) -> u64 {
 }
 
 fn comparison_estimate(args: &[Operand]) -> Estimate {
-    costing(traversal_cost(args[0].size.min(args[1].size)))
+    only(traversal_cost(args[0].size.min(args[1].size)))
 }

@@ -32,7 +32,7 @@ impl<'a> Value<'a> {
             (Self::Map(a), Self::Map(b)) => return a.equals(cx, b, depth + 1),
             (Self::Opaque(a), Self::Opaque(b)) => {
                 cx.work(a.heap_bytes() / BYTES_PER_STEP)?;
-                a.equals(b as &dyn Any)
+                a.eq_any(b as &dyn Any)
             }
             _ => self.order(other) == Some(Ordering::Equal),
         })

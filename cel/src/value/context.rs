@@ -1,6 +1,5 @@
 //! The state of one evaluation: its variables, its memory and its cost so far.
 
-use std::any::Any;
 use std::cell::Cell;
 
 use crate::authorizer::Authorizer;
@@ -33,7 +32,6 @@ impl<'a, const N: usize> Activation<'a> for [Value<'a>; N] {
 pub struct Context<'a, 'c> {
     pub(crate) arena: &'a Arena,
     pub(crate) activation: &'c dyn Activation<'a>,
-    pub(crate) prepared: Cell<Option<&'a (dyn Any + Send + Sync)>>,
     cost: Cell<u64>,
     steps: Cell<u64>,
     limit: u64,
@@ -42,7 +40,7 @@ pub struct Context<'a, 'c> {
 impl<'a, 'c> Context<'a, 'c> {
     /// A context that allows a cost of `limit`. Callers need one only to look into a result.
     pub fn new(arena: &'a Arena, activation: &'c dyn Activation<'a>, limit: u64) -> Self {
-        Self { arena, activation, prepared: Cell::new(None), cost: Cell::new(0), steps: Cell::new(0), limit }
+        Self { arena, activation, cost: Cell::new(0), steps: Cell::new(0), limit }
     }
 
     /// The arena.
@@ -53,11 +51,6 @@ impl<'a, 'c> Context<'a, 'c> {
     /// The activation's authorizer.
     pub fn authorizer(&self) -> Option<&'c dyn Authorizer> {
         self.activation.authorizer()
-    }
-
-    /// What [`Overload::prepare`](crate::Overload::prepare) made of this call's argument, if that is a literal.
-    pub fn prepared<T: Any>(&self) -> Option<&'a T> {
-        self.prepared.get()?.downcast_ref()
     }
 
     /// Adds to the cost, in Kubernetes' units.
