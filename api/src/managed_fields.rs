@@ -22,7 +22,7 @@ mod open;
 mod path_element;
 mod update;
 
-pub use apply::{Applied, ApplyError, Conflict, Conflicts, apply, keep_times_if_unchanged};
+pub use apply::{Applied, ApplyError, apply, keep_times_if_unchanged};
 pub use field_set::{Error as FieldsV1Error, FieldSet};
 pub use last_applied::renew_last_applied;
 pub use mutation::merge_configuration;

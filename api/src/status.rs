@@ -181,6 +181,15 @@ impl std::fmt::Display for Grouped<'_> {
     }
 }
 
+/// A field that another manager owns and the configuration changes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Conflict {
+    /// The other manager in words: name, subresource, API version and time.
+    pub manager: String,
+    /// The field, as in `.spec.replicas`.
+    pub field: String,
+}
+
 impl Status {
     /// A failure without details.
     pub fn failure(reason: Reason, message: impl Into<String>) -> Self {
@@ -283,21 +292,21 @@ impl Status {
         Self::conflict(kind, name, &why)
     }
 
-    /// Fields are owned by others; each conflict is the other manager's description and the field's path.
-    pub fn apply_conflicts(conflicts: &[(String, String)]) -> Self {
+    /// Fields are owned by others.
+    pub fn apply_conflicts(conflicts: &[Conflict]) -> Self {
         let causes: Vec<Cause> = conflicts
             .iter()
-            .map(|(manager, field)| Cause {
+            .map(|Conflict { manager, field }| Cause {
                 reason: "FieldManagerConflict".to_owned(),
                 message: format!("conflict with {manager}"),
                 field: field.clone(),
             })
             .collect();
         let message = match conflicts {
-            [(manager, field)] => format!("Apply failed with 1 conflict: conflict with {manager}: {field}"),
+            [Conflict { manager, field }] => format!("Apply failed with 1 conflict: conflict with {manager}: {field}"),
             many => {
                 let mut groups: Vec<(&str, Vec<&str>)> = Vec::new();
-                for (manager, field) in many {
+                for Conflict { manager, field } in many {
                     match groups.iter_mut().find(|(name, _)| name == manager) {
                         Some((_, fields)) => fields.push(field),
                         None => groups.push((manager, vec![field])),
@@ -502,7 +511,7 @@ mod tests {
             r#"{"kind":"Status","apiVersion":"v1","metadata":{},"status":"Failure","message":"Timeout: Too large resource version: 999999999, current: 6054","reason":"Timeout","details":{"causes":[{"reason":"ResourceVersionTooLarge","message":"Too large resource version"}],"retryAfterSeconds":1},"code":504}"#,
         );
         check(
-            &Status::apply_conflicts(&[("\"a\"".into(), ".data.k".into())]),
+            &Status::apply_conflicts(&[Conflict { manager: "\"a\"".into(), field: ".data.k".into() }]),
             r#"{"kind":"Status","apiVersion":"v1","metadata":{},"status":"Failure","message":"Apply failed with 1 conflict: conflict with \"a\": .data.k","reason":"Conflict","details":{"causes":[{"reason":"FieldManagerConflict","message":"conflict with \"a\"","field":".data.k"}]},"code":409}"#,
         );
         check(

@@ -8,6 +8,7 @@ use super::{
     Entry, Operation, UNOWNED_METADATA, Writer, entries_of, last_applied, merge, read, remove_entries, strip, update,
     write,
 };
+use crate::status::{Conflict, Status};
 
 /// Owner of everything an object had before the first apply to it, where nobody was recorded.
 const BEFORE_FIRST_APPLY: &str = "before-first-apply";
@@ -34,50 +35,8 @@ pub enum ApplyError {
     #[error("duplicate entries for key {0}")]
     Duplicate(String),
     /// Others own fields that the configuration changes.
-    #[error(transparent)]
-    Conflicts(#[from] Conflicts),
-}
-
-/// All conflicts of one apply.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Conflicts(pub Vec<Conflict>);
-
-/// A field that another manager owns and the configuration changes.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Conflict {
-    /// The other manager in words: name, subresource, API version and time.
-    pub manager: String,
-    /// The field, as in `.spec.replicas`.
-    pub field: String,
-}
-
-impl Conflict {
-    /// The message of the conflict's cause.
-    pub fn message(&self) -> String {
-        format!("conflict with {}", self.manager)
-    }
-}
-
-impl std::error::Error for Conflicts {}
-
-impl std::fmt::Display for Conflicts {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        if let [conflict] = &self.0[..] {
-            return write!(formatter, "Apply failed with 1 conflict: {}: {}", conflict.message(), conflict.field);
-        }
-        write!(formatter, "Apply failed with {} conflicts: ", self.0.len())?;
-        let mut managers: Vec<&str> = self.0.iter().map(|conflict| conflict.manager.as_str()).collect();
-        managers.sort_unstable();
-        managers.dedup();
-        for (index, manager) in managers.iter().enumerate() {
-            let newline = if index > 0 { "\n" } else { "" };
-            write!(formatter, "{newline}conflicts with {manager}:")?;
-            for conflict in self.0.iter().filter(|conflict| conflict.manager == *manager) {
-                write!(formatter, "\n- {}", conflict.field)?;
-            }
-        }
-        Ok(())
-    }
+    #[error("{}", Status::apply_conflicts(.0).message)]
+    Conflicts(Vec<Conflict>),
 }
 
 /// Applies a configuration, which must have been decoded with its zeros kept.
@@ -205,7 +164,7 @@ fn prune(body: &mut Struct, last: FieldSet, entries: &[Entry]) {
     merge::remove(body, &given_up);
 }
 
-fn conflicts<'e>(others: impl Iterator<Item = &'e Entry>, wanted: &FieldSet) -> Result<(), Conflicts> {
+fn conflicts<'e>(others: impl Iterator<Item = &'e Entry>, wanted: &FieldSet) -> Result<(), ApplyError> {
     let mut found = vec![];
     for entry in others {
         let common = entry.fields.intersection(wanted);
@@ -221,7 +180,7 @@ fn conflicts<'e>(others: impl Iterator<Item = &'e Entry>, wanted: &FieldSet) -> 
             }
         });
     }
-    if found.is_empty() { Ok(()) } else { Err(Conflicts(found)) }
+    if found.is_empty() { Ok(()) } else { Err(ApplyError::Conflicts(found)) }
 }
 
 fn describe(entry: &Entry) -> String {

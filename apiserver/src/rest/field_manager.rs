@@ -66,11 +66,7 @@ fn manager(context: &RequestContext, options: &WriteOptions) -> String {
 
 fn refused(error: ApplyError) -> Error {
     match error {
-        ApplyError::Conflicts(conflicts) => {
-            let pairs: Vec<(String, String)> =
-                conflicts.0.into_iter().map(|conflict| (conflict.manager, conflict.field)).collect();
-            Status::apply_conflicts(&pairs).into()
-        }
+        ApplyError::Conflicts(conflicts) => Status::apply_conflicts(&conflicts).into(),
         ApplyError::ManagedFields | ApplyError::Duplicate(_) => Status::bad_request(error.to_string()).into(),
     }
 }
