@@ -117,22 +117,22 @@ impl Compiler {
         fields: &[String],
     ) -> &'static Kind {
         let names = definition.names();
-        let kind = self.text(names.kind);
+        let kind = self.text(names.kind());
         let (columns, cells) = self.columns(version);
         let selectable: Vec<SelectableField> =
             version.selectable().map(|path| SelectableField::text(self.text(path))).collect();
         let field_paths = Vec::leak(selectable.iter().map(|field| field.path).collect());
         let has_conversion_webhook = definition.has_conversion_webhook();
-        let singular = self.text(names.singular);
-        let custom = Custom { slots, list_kind: self.text(names.list_kind), singular, cells, has_conversion_webhook };
+        let singular = self.text(names.singular());
+        let custom = Custom { slots, list_kind: self.text(names.list_kind()), singular, cells, has_conversion_webhook };
         let warning = self.text(&definition.deprecation(version));
         Box::leak(Box::new(Kind {
             group: self.text(definition.group()),
             version: self.text(version.name()),
             plural: self.text(definition.plural()),
             kind,
-            short_names: self.list(&names.short_names),
-            categories: self.list(&names.categories),
+            short_names: self.list(&names.short_names().to_vec()),
+            categories: self.list(&names.categories().to_vec()),
             scope: if definition.is_namespaced() { Scope::Namespaced } else { Scope::Cluster },
             verbs: if definition.is_deleting() { VERBS_WHILE_DELETED } else { ALL_VERBS },
             subresources: self.subresources(version, kind),
@@ -196,16 +196,16 @@ impl Compiler {
     fn columns(&mut self, version: &Version<'_>) -> (&'static [Column], Box<[Source]>) {
         let (mut columns, mut cells) = (vec![name_column()], vec![]);
         for column in version.columns() {
-            let ty = self.text(column.ty);
-            let source = format!("Custom resource definition column (in JSONPath format): {}", column.path);
+            let ty = self.text(column.type_());
+            let source = format!("Custom resource definition column (in JSONPath format): {}", column.json_path());
             columns.push(Column {
-                name: self.text(column.name),
+                name: self.text(column.name()),
                 kind: ty,
-                format: self.text(column.format),
-                description: self.text(if column.description.is_empty() { &source } else { column.description }),
-                priority: column.priority,
+                format: self.text(column.format()),
+                description: self.text(if column.description().is_empty() { &source } else { column.description() }),
+                priority: i32::try_from(column.priority()).unwrap_or(0),
             });
-            cells.push(Source { path: JsonPath::parse(column.path).ok(), ty });
+            cells.push(Source { path: JsonPath::parse(column.json_path()).ok(), ty });
         }
         if cells.is_empty() {
             columns.push(Column { kind: "date", ..age_column() });

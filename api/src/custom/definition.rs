@@ -5,10 +5,10 @@ use apimachinery::{
     object::Object,
     value::Struct,
     view::{
-        Any, View as _,
+        Any, List, View as _,
         apiextensions::v1::{
-            CustomResourceDefinition, CustomResourceDefinitionSpec, CustomResourceDefinitionStatus,
-            CustomResourceDefinitionVersion,
+            CustomResourceColumnDefinition, CustomResourceDefinition, CustomResourceDefinitionNames,
+            CustomResourceDefinitionSpec, CustomResourceDefinitionStatus, CustomResourceDefinitionVersion,
         },
     },
 };
@@ -21,25 +21,6 @@ pub struct Definition<'d>(&'d Object);
 /// One version of it.
 #[derive(Clone, Copy, Debug)]
 pub struct Version<'d>(CustomResourceDefinitionVersion<'d>);
-
-/// The names that were accepted.
-pub(crate) struct Names<'d> {
-    pub(crate) kind: &'d str,
-    pub(crate) list_kind: &'d str,
-    pub(crate) singular: &'d str,
-    pub(crate) short_names: Vec<&'d str>,
-    pub(crate) categories: Vec<&'d str>,
-}
-
-/// A column of the Table form.
-pub(crate) struct ColumnDefinition<'d> {
-    pub(crate) name: &'d str,
-    pub(crate) ty: &'d str,
-    pub(crate) format: &'d str,
-    pub(crate) description: &'d str,
-    pub(crate) priority: i32,
-    pub(crate) path: &'d str,
-}
 
 impl<'d> Definition<'d> {
     /// Reads a CustomResourceDefinition.
@@ -101,21 +82,14 @@ impl<'d> Definition<'d> {
         self.spec().versions().iter().map(Version)
     }
 
-    pub(crate) fn names(&self) -> Names<'d> {
-        let names = self.status().accepted_names();
-        Names {
-            kind: names.kind(),
-            list_kind: names.list_kind(),
-            singular: names.singular(),
-            short_names: names.short_names().to_vec(),
-            categories: names.categories().to_vec(),
-        }
+    pub(crate) fn names(&self) -> CustomResourceDefinitionNames<'d> {
+        self.status().accepted_names()
     }
 
     pub(crate) fn deprecation(&self, version: &Version<'d>) -> String {
         match (version.0.deprecated(), version.0.deprecation_warning().unwrap_or_default()) {
             (true, "") => {
-                let named = |version: &str| format!("{}/{version} {}", self.group(), self.names().kind);
+                let named = |version: &str| format!("{}/{version} {}", self.group(), self.names().kind());
                 let others = self.versions().filter(|other| other.is_served() && !other.0.deprecated());
                 let best = others.map(|other| other.name()).min_by(|a, b| compare_versions(a, b));
                 match best.filter(|best| compare_versions(best, version.name()).is_lt()) {
@@ -137,11 +111,11 @@ impl<'d> Definition<'d> {
             self.group(),
             version.name(),
             self.plural(),
-            names.kind,
-            names.list_kind,
-            names.singular,
-            names.short_names,
-            names.categories,
+            names.kind(),
+            names.list_kind(),
+            names.singular(),
+            names.short_names().to_vec(),
+            names.categories().to_vec(),
             self.is_namespaced(),
             self.is_deleting(),
             part(*version.0.subresources()),
@@ -200,14 +174,7 @@ impl<'d> Version<'d> {
         })
     }
 
-    pub(crate) fn columns(&self) -> impl Iterator<Item = ColumnDefinition<'d>> + use<'d> {
-        self.0.additional_printer_columns().iter().map(|column| ColumnDefinition {
-            name: column.name(),
-            ty: column.type_(),
-            format: column.format(),
-            description: column.description(),
-            priority: i32::try_from(column.priority()).unwrap_or(0),
-            path: column.json_path(),
-        })
+    pub(crate) fn columns(&self) -> List<'d, CustomResourceColumnDefinition<'d>> {
+        self.0.additional_printer_columns()
     }
 }
