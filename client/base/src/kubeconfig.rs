@@ -16,7 +16,7 @@ const MAY_BE_EMPTY: [&str; 4] = ["cluster", "context", "extension", "user"];
 /// Why a text is not a kubeconfig.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Its syntax is wrong.
+    /// The syntax is wrong.
     #[error("it is not YAML: {0}")]
     Syntax(FileError),
     /// Another document begins at this line.
@@ -76,6 +76,15 @@ mod tests {
         let file = parse("# generated\n---\ncurrent-context: a\n---\n# the end\n").unwrap();
         assert_eq!(file.current_context.as_deref(), Some("a"));
         assert!(matches!(parse("current-context: a\n---\nusers: []\n"), Err(Error::SecondDocument(3))));
+    }
+
+    #[test]
+    fn every_line_end_of_yaml_gives_the_same_result() {
+        for end in ["\n", "\r\n", "\r"] {
+            let text = ["# generated", "---", "current-context: a", "...", ""].join(end);
+            assert_eq!(parse(&text).unwrap().current_context.as_deref(), Some("a"), "{end:?}");
+            assert!(matches!(parse(&format!("{text}users: []")), Err(Error::SecondDocument(5))), "{end:?}");
+        }
     }
 
     #[test]

@@ -108,14 +108,14 @@ impl std::error::Error for FileError {}
 pub struct Document {
     /// The number of lines before it.
     first_line: usize,
-    /// Its first line that is no comment, counted from 1; `None` if it has only comments.
+    /// The first line that is no comment, counted from 1; `None` if it has only comments.
     pub content_line: Option<usize>,
-    /// Its lines, without the marker `---`.
+    /// The lines, without the marker `---`.
     pub text: String,
 }
 
 impl Document {
-    /// Its text below as many empty lines as precede it, so that the parser's line numbers are the file's.
+    /// The text below as many empty lines as precede it, so that the parser's line numbers are the file's.
     pub fn text_in_place(&self) -> String {
         "\n".repeat(self.first_line) + &self.text
     }
@@ -123,6 +123,9 @@ impl Document {
 
 /// Splits a file into documents. A marker at the start of a line ends one wherever it stands, even in a block scalar.
 pub fn split(text: &str) -> Vec<Document> {
+    // YAML has three line ends, and reads each as a line feed, also within a scalar.
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
+
     let mut documents = Vec::new();
     let mut current = Document::default();
     for (index, mut line) in text.split_inclusive('\n').enumerate() {
