@@ -33,6 +33,38 @@ pub struct RequestedCertificate {
     pub hosts: Vec<String>,
 }
 
+/// A line of the annotation [`STATUS`]: `REASON: MESSAGE`, or `REASON: Secret NAME: MESSAGE`. That form is stored and must not change.
+#[derive(Debug, PartialEq, Eq)]
+pub struct StatusLine<'a> {
+    /// A reason such as [`FAILED`].
+    pub reason: &'a str,
+    /// All that follows the reason, for users.
+    pub message: &'a str,
+    /// The name of the Secret that the line is about.
+    pub secret: Option<&'a str>,
+}
+
+impl<'a> StatusLine<'a> {
+    /// Writes a line. The message must have no line break.
+    pub fn format(reason: &str, message: &str) -> String {
+        format!("{reason}: {message}")
+    }
+
+    /// Writes the message of a line that is about one Secret.
+    pub fn about_secret(secret: &str, message: &str) -> String {
+        format!("Secret {secret}: {message}")
+    }
+
+    /// Reads the lines from an object's annotations.
+    pub fn all(annotations: &'a BTreeMap<String, String>) -> impl Iterator<Item = Self> {
+        annotations.get(STATUS).into_iter().flat_map(|text| text.lines()).filter_map(|line| {
+            let (reason, message) = line.split_once(": ")?;
+            let secret = message.strip_prefix("Secret ").and_then(|rest| rest.split_once(": ")).map(|(name, _)| name);
+            Some(Self { reason, message, secret })
+        })
+    }
+}
+
 /// Whether these annotations ask for certificates, or why they cannot be followed.
 pub fn is_requested(annotations: &BTreeMap<String, String>) -> Result<bool, String> {
     let rival = CERT_MANAGER.into_iter().find(|key| annotations.get(*key).is_some_and(|value| value != "false"));
@@ -49,4 +81,23 @@ pub fn is_requested(annotations: &BTreeMap<String, String>) -> Result<bool, Stri
 /// The token that the response to a challenge begins with.
 pub fn token(response: &str) -> &str {
     response.split('.').next().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn status_lines_keep_their_released_form() {
+        let message = StatusLine::about_secret("shop", "the CA refuses: no route");
+        let text = [StatusLine::format(FAILED, &message), StatusLine::format(REFUSED, "too many: 9")].join("\n");
+        assert_eq!(text, "CertificateFailed: Secret shop: the CA refuses: no route\nCertificateRefused: too many: 9");
+
+        let annotations = BTreeMap::from([(STATUS.to_owned(), text)]);
+        let expected = [
+            StatusLine { reason: FAILED, message: &message, secret: Some("shop") },
+            StatusLine { reason: REFUSED, message: "too many: 9", secret: None },
+        ];
+        assert_eq!(Vec::from_iter(StatusLine::all(&annotations)), expected);
+    }
 }

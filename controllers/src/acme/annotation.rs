@@ -1,6 +1,6 @@
 //! The annotation `kontiki.io/acme-status` of an Ingress or a Gateway, which has a line for everything that is not settled.
 
-use ::ingress::acme::STATUS;
+use ::ingress::acme::{STATUS, StatusLine};
 use ::ingress::translation::Metadata;
 use serde_json::{Value, json};
 
@@ -10,7 +10,7 @@ const LINE_CHARACTERS_MAX: usize = 800;
 
 /// `REASON: MESSAGE`, on one line although the message may quote a user or the CA.
 pub(crate) fn line(reason: &str, message: &str) -> String {
-    format!("{reason}: {}", one_line(message))
+    StatusLine::format(reason, &one_line(message))
 }
 
 /// The message as its [`line()`] has it.

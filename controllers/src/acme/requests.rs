@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ::ingress::acme::{ANNOTATION, NAMES_MAX, RETRY, RequestedCertificate, is_requested};
+use ::ingress::acme::{ANNOTATION, NAMES_MAX, RETRY, RequestedCertificate, StatusLine, is_requested};
 use ::ingress::translation::Metadata;
 use ::ingress::translation::gateway::{GROUP, Gateway};
 use ::ingress::translation::ingress::{Claims, Ingress};
@@ -118,7 +118,7 @@ impl Requester {
 
     /// Adds a notice about one of its Secrets.
     pub(super) fn notify(&mut self, secret: &str, reason: Reason, message: &str) {
-        self.notices.add(reason, format!("Secret {secret}: {message}"));
+        self.notices.add(reason, StatusLine::about_secret(secret, message));
     }
 }
 

@@ -22,7 +22,6 @@ use crate::{
 };
 
 mod acme;
-mod acme_status;
 mod annotations;
 mod cluster;
 mod devices;

@@ -95,7 +95,7 @@ impl<'a> Builder<'a> {
     }
 }
 
-/// Begins the message of an accepted set, whose status has no field for its controller.
+/// Begins the message of an accepted set, whose status has no field for its controller. It is a stored format and must not change.
 fn mark() -> String {
     format!("attached by {CONTROLLER_NAME}")
 }

@@ -3,7 +3,7 @@
 //! The condition of its AcmeCertificate says why. An Ingress or a Gateway gets the very finding of that object as a cause, so the
 //! overview shows it once. The annotation on the Ingress or Gateway adds only what no readable AcmeCertificate reports.
 
-use ::ingress::acme::{ANNOTATION, FAILED, PENDING, REFUSED, RETRY};
+use ::ingress::acme::{ANNOTATION, FAILED, PENDING, REFUSED, RETRY, StatusLine};
 use ::ingress::translation::does_not_exist;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kontiki_api::acme_certificate::{AcmeCertificateStatus, RequesterReference};
@@ -11,7 +11,7 @@ use kontiki_api::condition::{self, READY, Status};
 use serde::Deserialize as _;
 
 use super::{
-    Cause, Finding, World, acme_status,
+    Cause, Finding, World,
     fields::annotation,
     object::{Generic, Object},
 };
@@ -66,7 +66,7 @@ pub(super) fn explain(world: &World, it: &Subject, metadata: &ObjectMeta, causes
         }
     }
     let from_conditions = found.len();
-    for line in acme_status::lines(metadata) {
+    for line in metadata.annotations.iter().flat_map(StatusLine::all) {
         let Some(finding) = of_reason(it, line.reason) else { continue };
         let covers = |(secret, known): &(Option<String>, Finding)| {
             secret.as_deref() == line.secret && (known.needs_attention() || !finding.needs_attention())

@@ -1,7 +1,7 @@
 //! Reads the annotation `kontiki.io/acme-status`, which also has the failures that concern no AcmeCertificate.
 
 use apimachinery::stored::StoredObject;
-use ingress::acme::{ANNOTATION, FAILED, REFUSED, STATUS};
+use ingress::acme::{ANNOTATION, FAILED, REFUSED, StatusLine};
 use ingress::translation::Metadata;
 use serde::Deserialize;
 
@@ -19,11 +19,9 @@ impl Failures {
     pub(super) fn read(stored: &StoredObject) -> Option<Self> {
         let annotations = serde_json::from_slice::<Object>(stored.json()).ok()?.metadata.annotations;
         annotations.get(ANNOTATION).filter(|value| *value != "false")?;
-        let lines = annotations.get(STATUS).into_iter().flat_map(|status| status.lines());
-        let failures =
-            lines.filter_map(|line| line.split_once(": ")).filter(|line| [FAILED, REFUSED].contains(&line.0));
-        let secret = |message: &str| Some(message.strip_prefix("Secret ")?.split_once(": ")?.0.to_owned());
-        Some(Self(failures.map(|(_, message)| secret(message)).collect()))
+        let failures = StatusLine::all(&annotations).filter(|line| [FAILED, REFUSED].contains(&line.reason));
+        let secrets = failures.map(|line| line.secret.map(str::to_owned)).collect();
+        Some(Self(secrets))
     }
 
     /// Whether there is a failure beside those of the Secrets that are reported elsewhere.

@@ -14,6 +14,7 @@ pub(crate) fn message(why: &impl std::fmt::Display) -> String {
 /// what the agent compares and sends, unless the built-in network has left it true.
 pub(super) fn hide_foreign_condition(status: &mut NodeStatus) {
     let is_own_fault = |condition: &NodeCondition| {
+        // Kubernetes' route controller gives the same reason, so only its own fixed message sets it apart.
         let is_of_cloud = condition.message.as_deref().is_some_and(|text| text.starts_with("RouteController"));
         condition.status == "True" && condition.reason.as_deref() == Some("NoRouteCreated") && !is_of_cloud
     };

@@ -67,3 +67,17 @@ fn a_gateway_admits_no_set_by_default_and_limits_their_ports() {
         (23, 128)
     );
 }
+
+#[test]
+fn only_a_set_with_the_released_mark_is_detached() {
+    for (controller, is_detached) in [("kontiki.io/gateway-controller", true), ("example.com/other", false)] {
+        let accepted = json!({"type": "Accepted", "status": "True", "message": format!("attached by {controller}")});
+        let object = json!({
+            "metadata": {"name": "s", "namespace": "a"},
+            "spec": {"parentRef": {"name": "gw"}, "listeners": []},
+            "status": {"conditions": [accepted]},
+        });
+        let stored: crate::translation::gateway::ListenerSet = serde_json::from_value(object).unwrap();
+        assert_eq!(stored.detached("2026-01-01T00:00:00Z").is_some(), is_detached);
+    }
+}
