@@ -1,7 +1,7 @@
 //! Converts what clusters at feature level 1 have stored to objects of `kontiki.io/v1` (docs/decisions/0169).
 //!
 //! A migration keeps no state: it is due for as long as an old form exists. That is removed only when the caches show all of its
-//! content in the new objects, and the controllers that own those start only afterwards. So a leader may die after any write.
+//! content in the new objects, and the controllers that own those touch them only afterwards. So a leader may die after any write.
 
 use client::Resource;
 
@@ -11,7 +11,7 @@ use crate::framework::caches::resources::{
 };
 use crate::framework::plan::PlannedRequest;
 
-mod acme_ledger;
+pub(crate) mod acme_ledger;
 mod host_claims;
 mod node_storage;
 
@@ -33,24 +33,19 @@ pub(crate) struct Migration {
 /// What is left of a migration.
 #[derive(Default)]
 pub(crate) struct Remaining {
-    /// The next writes of the new objects.
+    /// The next writes of the new objects, and the removals that do not depend on those.
     pub(crate) copies: Vec<PlannedRequest>,
     /// The writes that remove the old form, once there are no copies left.
     pub(crate) removals: Vec<PlannedRequest>,
 }
 
-pub(crate) static ALL: [Migration; 3] = [
+/// The migrations that hold whole controllers back.
+pub(crate) static ALL: [Migration; 2] = [
     Migration {
         name: "host claims",
         controllers: &["ingress", ACME],
         resources: &[CONFIG_MAPS, HOST_CLAIMS, INGRESS_CLASSES, INGRESSES, SECRETS],
         remaining: host_claims::remaining,
-    },
-    Migration {
-        name: "ACME ledgers",
-        controllers: &[ACME],
-        resources: &[ACME_CERTIFICATES, CONFIG_MAPS, NAMESPACES],
-        remaining: acme_ledger::remaining,
     },
     Migration {
         name: "node storage",
@@ -59,6 +54,14 @@ pub(crate) static ALL: [Migration; 3] = [
         remaining: node_storage::remaining,
     },
 ];
+
+/// The ACME controller runs this one itself, so that a refused write holds back only its own namespace.
+pub(crate) static ACME_LEDGERS: Migration = Migration {
+    name: "ACME ledgers",
+    controllers: &[ACME],
+    resources: &[ACME_CERTIFICATES, CONFIG_MAPS, NAMESPACES],
+    remaining: acme_ledger::remaining,
+};
 
 #[cfg(test)]
 mod tests;

@@ -12,6 +12,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use apimachinery::names::dns1123_label;
 use jiff::Timestamp;
 use kontiki_api::condition::Time;
 use kontiki_api::host_claim::{ClaimType, Claimant, Role, Subject};
@@ -62,12 +63,20 @@ fn split_prefix<'a, T: Copy>(prefixes: &[(T, &str)], word: &'a str) -> Option<(T
 }
 
 /// The claims in the text of a record, which an administrator may have edited.
+///
+/// A word that is no namespace is left out, because the API would refuse its HostClaim. No Ingress can use such a claim, so the
+/// controller would release it anyway.
 pub fn claims_of_record(text: &str) -> Claims {
     let mut claims = Claims::default();
     for mut words in text.lines().map(str::split_whitespace) {
         let Some((type_, host)) = words.next().and_then(|name| split_prefix(&TYPE_PREFIXES, name)) else { continue };
         for (role, rest) in words.filter_map(|word| split_prefix(&ROLE_PREFIXES, word)) {
             let (namespace, seconds) = rest.split_once('@').unwrap_or((rest, ""));
+            if !dns1123_label(namespace).is_empty() {
+                tracing::warn!(host, word = rest, "the record of hosts has a word that is no namespace; it is ignored");
+                continue;
+            }
+
             let unused_since = seconds.parse().ok().and_then(|it| Timestamp::from_second(it).ok()).map(Time);
             claims.push(&Subject::new(type_, host), Claimant { unused_since, ..Claimant::new(namespace, role) });
         }

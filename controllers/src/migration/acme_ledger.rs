@@ -89,25 +89,44 @@ impl File {
     }
 }
 
+/// The namespaces that still have an old ledger.
+pub(crate) fn namespaces(caches: &Caches) -> Vec<String> {
+    config_maps(caches).filter(|(_, entry)| read(entry).is_some()).map(|(namespace, _)| namespace).collect()
+}
+
 pub(super) fn remaining(caches: &Caches) -> Remaining {
     let mut remaining = Remaining::default();
-    for entry in caches.of(&CONFIG_MAPS).with_name_prefix(SYSTEM, PREFIX) {
-        let key = Key::of(&entry.object);
+    for (namespace, entry) in config_maps(caches) {
         let Some(file) = read(&entry) else {
+            let key = Key::of(&entry.object);
             tracing::warn!(config_map = %key, "this is no ledger of ACME orders that can be migrated, so it is ignored");
             continue;
         };
 
         // Nothing can be created in a namespace that is being deleted.
-        let namespace = key.name.strip_prefix(PREFIX).unwrap_or_default();
-        if caches.get(&NAMESPACES, &Key::new("", namespace)).is_some_and(|it| !it.object.header().deleting) {
+        let mut writes = Vec::new();
+        if caches.named(&NAMESPACES, namespace.as_str()).is_some_and(|it| !it.object.header().deleting) {
             for (secret, status) in file.into_statuses() {
-                remaining.copies.extend(copy_status(caches, namespace, &secret, &status));
+                writes.extend(copy_status(caches, &namespace, &secret, &status));
             }
         }
-        remaining.removals.push(Deletion::new(CONFIG_MAPS, &*entry.object, "it has become AcmeCertificates").into());
+
+        // The removal does not wait for other namespaces, whose writes may be refused for a long time.
+        if writes.is_empty() {
+            writes.push(Deletion::new(CONFIG_MAPS, &*entry.object, "it has become AcmeCertificates").into());
+        }
+        remaining.copies.extend(writes);
     }
     remaining
+}
+
+/// The ConfigMaps with the name of a ledger that are not being deleted, each with the namespace that it is for.
+fn config_maps(caches: &Caches) -> impl Iterator<Item = (String, Cached)> {
+    let named = caches.of(&CONFIG_MAPS).with_name_prefix(SYSTEM, PREFIX);
+    named.into_iter().filter(|entry| !entry.object.header().deleting).filter_map(|entry| {
+        let namespace = Key::of(&entry.object).name.strip_prefix(PREFIX)?.to_owned();
+        Some((namespace, entry))
+    })
 }
 
 fn read(entry: &Cached) -> Option<File> {

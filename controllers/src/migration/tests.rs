@@ -45,7 +45,7 @@ fn write_once(caches: &Caches, migration: &Migration) -> bool {
 }
 
 fn migrate(caches: &Caches) {
-    for migration in &ALL {
+    for migration in ALL.iter().chain([&ACME_LEDGERS]) {
         assert!((0..30).any(|_| !write_once(caches, migration)), "{} goes on writing", migration.name);
     }
 }
@@ -99,6 +99,16 @@ fn the_record_of_hosts_wins_over_the_table_and_over_an_interrupted_migration() {
         ["shop:Holder blog:Guest late:Waiting", "shop:Holder blog:PermanentGuest", ""]
     );
     assert!(caches.of(&CONFIG_MAPS).is_empty());
+}
+
+#[test]
+fn a_word_that_is_no_namespace_is_left_out_of_the_claims() {
+    let caches = caches("");
+    see(&caches, config_map("kontiki-ingress-hosts", &json!({"hosts": "a.test shop # Ours + ?late\nb.test Shop\n"})));
+
+    migrate(&caches);
+    assert_eq!(claimants(&caches, "a.test"), "shop:Holder late:Waiting");
+    assert_eq!(caches.of(&HOST_CLAIMS).list().len(), 1);
 }
 
 #[test]
@@ -172,6 +182,18 @@ fn no_ledger_replaces_a_newer_status_or_holds_the_controller_back() {
     assert_eq!(get(&caches, &ACME_CERTIFICATES, "a", "shop-acme")["status"], json!({"directory": "newer"}));
     assert!(caches.of(&ACME_CERTIFICATES).in_namespace("deleted").is_empty());
     assert_eq!(caches.of(&CONFIG_MAPS).list().len(), 1, "the damaged one is not deleted");
+}
+
+#[test]
+fn a_ledger_is_removed_without_waiting_for_other_namespaces() {
+    let caches = caches("{kind: Namespace, metadata: {name: a}}\n---\n{kind: Namespace, metadata: {name: b}}");
+    for namespace in ["a", "b"] {
+        see_ledger(&caches, namespace, &Release::LAST.json("ledger.json"));
+    }
+
+    assert!((0..30).any(|_| write_once(&caches, &ACME_LEDGERS) && acme_ledger::namespaces(&caches) == ["b"]));
+    assert!(!caches.of(&ACME_CERTIFICATES).in_namespace("a").is_empty());
+    assert!(caches.of(&ACME_CERTIFICATES).in_namespace("b").is_empty());
 }
 
 #[test]

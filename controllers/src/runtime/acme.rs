@@ -10,6 +10,7 @@
 //! # Guarantees
 //!
 //! - An order is stored and in the caches before the CA hears of it. If that fails, its namespace orders nothing for 30 seconds.
+//! - Nothing is ordered or written for a namespace until the ledger of an earlier release has been migrated. The others go on.
 //! - A namespace has one task at a time, and no two tasks have the same host. Only its task writes an AcmeCertificate meanwhile.
 //! - Surveys take at most about a tenth of the time, and a cluster without certificates is not polled.
 //!
@@ -33,7 +34,7 @@ use tokio::time::{Instant, sleep};
 
 use self::tasks::Issuer;
 use super::apply_plan::{delete, request};
-use super::{Acting, object_path};
+use super::{Acting, migration, object_path};
 use crate::acme::requests::{Requester, can_request};
 use crate::acme::{Options, Survey, Task, WriteErrors, annotation, secret, survey};
 use crate::framework::caches::resources::{
@@ -43,6 +44,7 @@ use crate::framework::caches::resources::{
 use crate::framework::caches::{Caches, Digest, mentions};
 use crate::framework::plan::{Deletion, normal, warning};
 use crate::ingress::challenges;
+use crate::migration::{ACME_LEDGERS, acme_ledger};
 
 mod authority;
 mod store;
@@ -57,6 +59,8 @@ const PAUSE: Duration = Duration::from_millis(200);
 const PAUSE_FACTOR: u32 = 10;
 /// The wait after a ledger could not be written, and after a panic.
 const RETRY_SECONDS: i64 = 30;
+const UNMIGRATED: &str = "this namespace's ACME state of an earlier release cannot be migrated: have its quotas and \
+                          webhooks admit AcmeCertificates; the leader's log has the error";
 
 /// The subscriptions that wake the loop.
 #[derive(Default)]
@@ -130,17 +134,18 @@ pub(super) async fn run(acting: Arc<Acting>, options: Option<Options>, recorder:
         let deletion = Deletion::new(CONFIG_MAPS, &*void.object, "its orders have ended with the last leader");
         delete::one(&acting, &deletion).await.ok();
     }
+    migration::advance(&ACME_LEDGERS, &acting, &recorder).await;
     let issuer = options.map(|options| Arc::new(Issuer::new(acting.clone(), options, recorder.clone())));
     let (mut running, mut errors) = (Running::default(), WriteErrors::new());
     let mut grown = caches.grown();
     loop {
+        update_errors(&acting, &recorder, &mut errors).await;
         grown.mark_unchanged();
         watches.subscriptions.retain(|resource, (cache, _)| cache.is_same(&caches.of(resource)));
         for (resource, _) in caches.all().into_iter().filter(|(resource, _)| can_request(resource)) {
             watches.watch(caches, resource, concerns_requester);
         }
         let (began, now) = (Instant::now(), acting.clock.now().as_second());
-        errors.retain(|_, (until, _)| *until > now);
         let options = issuer.as_ref().map(|issuer| &issuer.options);
         let Survey { requesters, tasks, writes, next } = panics::catch(|| survey(caches, options, &errors, now))
             .unwrap_or_else(|| Survey { next: Some(now + RETRY_SECONDS), ..Survey::default() });
@@ -179,6 +184,21 @@ pub(super) async fn run(acting: Arc<Acting>, options: Option<Options>, recorder:
     }
 }
 
+/// Drops the errors that have expired, and gives one to each namespace whose old ledger still cannot be migrated.
+async fn update_errors(acting: &Acting, recorder: &EventRecorder, errors: &mut WriteErrors) {
+    let now = acting.clock.now().as_second();
+    errors.retain(|_, (until, _)| *until > now);
+    if acme_ledger::namespaces(&acting.caches).iter().all(|namespace| errors.contains_key(namespace)) {
+        return;
+    }
+
+    migration::advance(&ACME_LEDGERS, acting, recorder).await;
+    let retry_at = acting.clock.now().as_second() + RETRY_SECONDS;
+    for namespace in acme_ledger::namespaces(&acting.caches) {
+        errors.insert(namespace, (retry_at, UNMIGRATED.to_owned()));
+    }
+}
+
 /// Writes a requester's notices to its annotation, and records an Event for each that is new.
 async fn report(acting: &Acting, recorder: &EventRecorder, requester: &Requester) {
     let Requester { resource, metadata, notices, .. } = requester;
@@ -200,5 +220,42 @@ async fn report(acting: &Acting, recorder: &EventRecorder, requester: &Requester
         } else {
             normal(&about, name, message)
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use kube::client::Body;
+    use serde_json::json;
+
+    use super::*;
+    use crate::testing::see;
+
+    /// With a server that refuses every request.
+    fn refused() -> Acting {
+        let server = tower::service_fn(|_: http::Request<Body>| {
+            let body = Body::from(json!({"code": 403, "reason": "Forbidden"}).to_string().into_bytes());
+            std::future::ready(Ok::<_, Infallible>(http::Response::builder().status(403).body(body).unwrap()))
+        });
+        Acting::with_client(kube::Client::new(server, "default"))
+    }
+
+    #[tokio::test]
+    async fn a_refused_migration_holds_back_only_its_namespace() {
+        let acting = refused();
+        for name in ["a", "b"] {
+            see(&acting.caches, json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}}));
+        }
+        let metadata = json!({"namespace": "kube-system", "name": "kontiki-acme-a"});
+        let data = json!({"ledger.json": json!({"format": 8}).to_string()});
+        see(&acting.caches, json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data}));
+
+        let mut errors = WriteErrors::new();
+        let (recorder, _writer) = EventRecorder::new("test", "host");
+        let update = update_errors(&acting, &recorder, &mut errors);
+        tokio::time::timeout(Duration::from_secs(60), update).await.unwrap();
+        assert_eq!(Vec::from_iter(errors.into_keys()), ["a"]);
     }
 }

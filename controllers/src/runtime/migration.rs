@@ -40,6 +40,13 @@ impl Migrations {
 }
 
 async fn run(migration: &'static Migration, acting: Arc<Acting>, recorder: EventRecorder) {
+    while !advance(migration, &acting, &recorder).await {
+        sleep(RETRY).await;
+    }
+}
+
+/// Writes for as long as that makes progress. Returns whether the migration is done.
+pub(super) async fn advance(migration: &'static Migration, acting: &Acting, recorder: &EventRecorder) -> bool {
     let caches = &acting.caches;
     while !caches.options().allows_kontiki_api() {
         sleep(TICK).await;
@@ -62,26 +69,28 @@ async fn run(migration: &'static Migration, acting: Arc<Acting>, recorder: Event
         let is_last_round = copies.is_empty();
         let writes = if is_last_round { removals } else { copies };
         if writes.is_empty() {
-            return;
+            return true;
         }
 
         tracing::info!(data = migration.name, writes = writes.len(), "migrating the data of an earlier release");
         let mut plan = Plan::default();
         plan.together(writes);
-        let applied = apply_plan(&acting, &recorder, plan).await;
+        let applied = apply_plan(acting, recorder, plan).await;
+        let has_progressed = !is_last_round && !applied.expected.is_empty();
         expectations.add(&item, applied.expected);
         while !expectations.met(&item, caches) {
             sleep(RECHECK).await;
         }
 
         match applied.failure {
-            None if is_last_round => return,
-            None => sleep(RECHECK).await,
-            Some(failed) => {
-                let (data, waiting) = (migration.name, migration.controllers);
+            None if is_last_round => return true,
+            Some(failed) if !has_progressed => {
+                let data = migration.name;
+                let waiting = migration.controllers;
                 tracing::warn!(data, ?waiting, error = %failed.failure, "a migration has failed, and is repeated");
-                sleep(RETRY).await;
+                return false;
             }
+            _ => sleep(RECHECK).await,
         }
     }
 }
