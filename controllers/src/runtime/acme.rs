@@ -31,9 +31,11 @@ use http::Method;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
+use tracing::Instrument as _;
 
 use self::tasks::Issuer;
 use super::apply_plan::{delete, request};
+use super::worker::log_span;
 use super::{Acting, migration, object_path};
 use crate::acme::requests::{Requester, can_request};
 use crate::acme::{Options, Survey, Task, WriteErrors, annotation, secret, survey};
@@ -44,7 +46,7 @@ use crate::framework::caches::resources::{
 use crate::framework::caches::{Caches, Digest, mentions};
 use crate::framework::plan::{Deletion, normal, warning};
 use crate::ingress::challenges;
-use crate::migration::{ACME_LEDGERS, acme_ledger};
+use crate::migration::{ACME, ACME_LEDGERS, acme_ledger};
 
 mod authority;
 mod store;
@@ -110,8 +112,9 @@ impl Running {
         if self.hosts.len() < TASKS_MAX && !is_busy && !overlaps {
             self.hosts.insert(secret.clone(), task.hosts.keys().cloned().collect());
             let issuer = issuer.clone();
+            let span = log_span(ACME, &ACME_CERTIFICATES, &secret);
             self.tasks.spawn(async move {
-                let written = panics::catch_async(issuer.carry_out(task)).await;
+                let written = panics::catch_async(issuer.carry_out(task)).instrument(span).await;
                 (secret, written.unwrap_or_else(|| Err(panics::explanation(COMPONENT))))
             });
         }
@@ -204,12 +207,16 @@ async fn report(acting: &Acting, recorder: &EventRecorder, requester: &Requester
     let Requester { resource, metadata, notices, .. } = requester;
     let lines = Vec::from_iter(notices.0.iter().map(|(reason, message)| annotation::line(reason.as_str(), message)));
     let Some(patch) = annotation::patch(metadata, &lines) else { return };
-    let path = object_path(resource, &Key::new(metadata.namespace.as_str(), metadata.name.as_str()), "");
-    let written = request(&acting.client, Method::PATCH, &path, Some(&patch)).await;
+    let key = Key::new(metadata.namespace.as_str(), metadata.name.as_str());
+    let path = object_path(resource, &key, "");
+    let span = log_span(ACME, resource, &key);
+    let written = request(&acting.client, Method::PATCH, &path, Some(&patch)).instrument(span.clone()).await;
     // The object has changed, which brings another survey.
     if matches!(&written, Err(kube::Error::Api(status)) if [404, 409].contains(&status.code)) {
         return;
     }
+
+    let _entered = span.enter();
     let about = requester.reference();
     for ((reason, message), _) in notices.0.iter().zip(&lines).filter(|(_, line)| !annotation::has_line(metadata, line))
     {
@@ -231,6 +238,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::acme::ledger::Write;
     use crate::testing::see;
 
     /// With a server that refuses every request.
@@ -240,6 +248,16 @@ mod tests {
             std::future::ready(Ok::<_, Infallible>(http::Response::builder().status(403).body(body).unwrap()))
         });
         Acting::with_client(kube::Client::new(server, "default"))
+    }
+
+    #[tokio::test]
+    async fn a_log_line_names_its_certificate() {
+        let logs = ::testing::logs::Logs::capture("warn");
+        store::apply(&refused(), vec![Write::Delete(Key::new("a", "shop"), None)], |_| false).await;
+
+        let resource = ACME_CERTIFICATES.to_string();
+        let span = json!({"name": "reconcile", "controller": "acme", "resource": resource, "object": "a/shop"});
+        assert_eq!(logs.spans_of("the state of an ACME certificate cannot be written"), Some(json!([span])));
     }
 
     #[tokio::test]

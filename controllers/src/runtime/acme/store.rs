@@ -9,11 +9,14 @@ use kube::ResourceExt as _;
 use kube::api::{Api, PostParams};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
+use tracing::Instrument as _;
 
 use crate::acme::ledger::{Ledger, Write};
 use crate::framework::Failure;
 use crate::framework::caches::resources::ACME_CERTIFICATES;
+use crate::migration::ACME;
 use crate::runtime::apply_plan::request;
+use crate::runtime::worker::log_span;
 use crate::runtime::{Acting, object_path};
 
 /// The longest wait for a write to reach the caches.
@@ -40,16 +43,26 @@ pub(super) async fn save(acting: &Acting, ledger: &mut Ledger, secret: &Key) -> 
 pub(super) async fn apply(acting: &Acting, writes: Vec<Write>, is_busy: impl Fn(&Key) -> bool) {
     let mut last_revision = None;
     for write in writes {
-        let outcome = match write {
-            Write::Status(object) if is_busy(&Key::new(object.namespace().unwrap_or_default(), object.name_any())) => {
-                continue;
-            }
-            Write::Status(object) => {
-                write_status(acting, *object).await.map(|it| last_revision = it.resource_version())
-            }
-            Write::Delete(key, _) if is_busy(&key) => continue,
-            Write::Delete(key, revision) => delete(acting, &ACME_CERTIFICATES, &key, revision).await,
+        let key = match &write {
+            Write::Status(object) => Key::new(object.namespace().unwrap_or_default(), object.name_any()),
+            Write::Delete(key, _) => key.clone(),
         };
+        if is_busy(&key) {
+            continue;
+        }
+
+        let span = log_span(ACME, &ACME_CERTIFICATES, &key);
+        let outcome = match write {
+            Write::Status(object) => write_status(acting, *object)
+                .instrument(span.clone())
+                .await
+                .map(|it| last_revision = it.resource_version()),
+            Write::Delete(_, revision) => {
+                delete(acting, &ACME_CERTIFICATES, &key, revision).instrument(span.clone()).await
+            }
+        };
+
+        let _entered = span.enter();
         match outcome {
             Ok(()) => {}
             Err(kube::Error::Api(status)) if [404, 409].contains(&status.code) => {}
