@@ -38,7 +38,7 @@ fn survives(seed: u64, injected_bug: Option<InjectedBug>) -> bool {
         .await?;
         Ok(found == 1)
     };
-    in_simulated_time(seed, injected_bug.is_some(), story).expect("the story goes as it is told")
+    in_simulated_time(seed, injected_bug.is_some(), story).expect("the scenario runs as written")
 }
 
 #[test]

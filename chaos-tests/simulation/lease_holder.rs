@@ -33,7 +33,7 @@ pub(crate) async fn hold(cluster: Cluster, rng: Rng, stop: CancellationToken) ->
         };
         match timeout(TIMEOUT, renew(client, id)).await {
             Ok(Some(0)) if Instant::now() < until => {
-                return Err(format!("a lease lives as long as it was told: {id:x} ended {:?} early", until - asked));
+                return Err(format!("a lease lives as long as it was granted: {id:x} ended {:?} early", until - asked));
             }
             Ok(Some(0)) => held = None,
             Ok(Some(_)) => (held, renewals) = (Some((id, asked + TTL)), renewals + 1),

@@ -113,15 +113,15 @@ fn late_answers_confirm_no_read() {
 /// Whether a new leader begins to remove its predecessor while it can send heartbeats, but no entries.
 fn changes_before_its_first_commit() -> bool {
     let story = async {
-        let (cluster, former, _) = settled(&Rng::new(1), 3, None).await?;
+        let (cluster, old_leader, _) = settled(&Rng::new(1), 3, None).await?;
         let _closing = cluster.net.closing();
         cluster.net.refuse_entries();
-        cluster.crash(former, Crash::Process);
+        cluster.crash(old_leader, Crash::Process);
         let elected = async || cluster.leader().map(drop).ok_or_else(|| "nobody leads".to_owned());
         within(Duration::from_secs(5), MOMENT, elected).await?;
         let leader = cluster.leader().and_then(|place| cluster.member(place)).ok_or("nobody leads")?;
 
-        let mut removal = pin!(leader.member_remove(former));
+        let mut removal = pin!(leader.member_remove(old_leader));
         assert!(timeout(Duration::from_secs(1), &mut removal).await.is_err(), "nothing can be committed");
         let has_begun = leader.status().voters_changing;
 

@@ -306,7 +306,7 @@ fn catch(bug: InjectedBug) -> Catch {
         InjectedBug::ProposeAnew => (&["an operation takes effect once or not at all", "each key is linearizable"], 1),
         InjectedBug::ResumeTooLate | InjectedBug::ProgressAheadOfEvents => (&[WATCHES], 1),
         InjectedBug::ApplyOutOfOrder => (&["members tell one story", "everybody catches up"], 2),
-        InjectedBug::ExpireUnfenced => (&["a lease lives as long as it was told"], 2),
+        InjectedBug::ExpireUnfenced => (&["a lease lives as long as it was granted"], 2),
         other => panic!("name the invariant that must catch {other:?}"),
     };
     Catch { by, first_seed }

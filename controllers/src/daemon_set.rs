@@ -120,7 +120,9 @@ type Claimed<'a> = (Vec<&'a DaemonPod<'a>>, Vec<&'a Revision<'a>>, Vec<PlannedRe
 /// The pods and revisions that are its own, and the patches that make or unmake others so.
 fn claim<'a>(view: &View<'a>, selector: &apimachinery::selector::LabelSelector) -> Claimed<'a> {
     let owner = owner(view.daemon_set);
-    let (mut pods, mut revisions, mut claims) = (Vec::new(), Vec::new(), Vec::<PlannedRequest>::new());
+    let mut pods = Vec::new();
+    let mut revisions = Vec::new();
+    let mut claims = Vec::<PlannedRequest>::new();
     for pod in view.pods {
         let object = pod.view.object;
         match owner.claim(selector, object) {

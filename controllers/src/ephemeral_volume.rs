@@ -23,7 +23,8 @@ pub static CONTROLLER: Controller = Controller {
 fn reconcile(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let entry = context.caches.get(&PODS, &item.key).filter(|entry| !entry.object.header().deleting)?;
     let pod = pod_with_storage(&entry)?;
-    let (mut plan, mut requests) = (Plan::default(), Vec::new());
+    let mut plan = Plan::default();
+    let mut requests = Vec::new();
     for volume in volumes_of(&pod) {
         let Some(template) = volume.ephemeral.as_ref().and_then(|source| source.volume_claim_template.as_ref()) else {
             continue;

@@ -92,8 +92,8 @@ impl Outcome {
 
     /// Records what became of a change of replicas.
     pub(crate) fn rescaled(&mut self, rescale: &Rescale, result: Result<(), &str>) {
-        let (replicas, message) =
-            (rescale.replicas, format!("New size: {}; reason: {}", rescale.replicas, rescale.reason));
+        let replicas = rescale.replicas;
+        let message = format!("New size: {}; reason: {}", rescale.replicas, rescale.reason);
         if let Err(error) = result {
             self.record(Severity::Warning, "FailedRescale", format!("{message}; error: {error}"));
             let message = format!("the HPA controller was unable to update the target scale: {error}");

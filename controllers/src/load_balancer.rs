@@ -133,13 +133,13 @@ fn publish(service: &Service, outcome: Outcome, now: Timestamp) -> Option<Planne
     let ignored = annotations::not_honoured(service);
     let message = ignored.iter().fold(message, |message, sentence| format!("{message}. {sentence}"));
     let truth = if ingress.is_empty() { "False" } else { "True" };
-    let former = status::condition(service).filter(|condition| condition.status == truth);
-    let is_same = former.is_some_and(|it| it.reason == reason && it.message == message);
+    let previous = status::condition(service).filter(|condition| condition.status == truth);
+    let is_same = previous.is_some_and(|it| it.reason == reason && it.message == message);
     if is_same && status::ingress(service) == ingress && migration::is_marked(service) == keeps_address {
         return None;
     }
     let since =
-        former.map_or(now, |condition| condition.last_transition_time.0).strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
+        previous.map_or(now, |condition| condition.last_transition_time.0).strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
     let condition =
         json!({"type": CONDITION, "status": truth, "reason": reason, "message": message, "lastTransitionTime": since});
     let mut conditions = vec![condition];
@@ -150,7 +150,7 @@ fn publish(service: &Service, outcome: Outcome, now: Timestamp) -> Option<Planne
         }));
     }
     let request = PlannedRequest::from(write_status(service, &ingress, conditions));
-    if former.is_some_and(|condition| condition.message == message) {
+    if previous.is_some_and(|condition| condition.message == message) {
         // Only the nodes have changed.
         return Some(request);
     }

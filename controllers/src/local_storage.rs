@@ -150,7 +150,10 @@ fn reconcile_node(context: &Context<'_>, name: &str) -> Plan {
     let node = caches.named(&NODES, name).as_ref().map_or_default(json_of);
     let report = report_of(caches, name);
     let (room, images) = report.as_ref().map_or((0, 0), |report| (report.available, report.images.len()));
-    let (tasks, now, requests, plan) = (BTreeMap::new(), context.now, Vec::new(), Plan::default());
+    let tasks = BTreeMap::new();
+    let now = context.now;
+    let requests = Vec::new();
+    let plan = Plan::default();
     let turns = Turns::new(storage_tasks::given_tasks(caches, name, LOCAL_OWNER), report.as_ref());
     volumes.sort_by_cached_key(backups::last_ended);
     let mut work = NodePlan { caches, name, node, report, room, images, tasks, turns, now, requests, plan };

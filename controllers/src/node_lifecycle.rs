@@ -248,7 +248,8 @@ fn view_of<'a>(context: &Context<'_>, nodes: &'a [disruption::Observed]) -> disr
 /// Whether a node is older than this master's start, and has not been heard of since about then.
 fn missed_the_start(context: &Context<'_>, entry: &Cached, node: &Node) -> bool {
     context.caches.first_quorum().zip(node.metadata.creation_timestamp.as_ref()).is_some_and(|(start, created)| {
-        let (age, grace) = (context.now.duration_since(created.0).unsigned_abs(), context.caches.options().node_grace);
+        let age = context.now.duration_since(created.0).unsigned_abs();
+        let grace = context.caches.options().node_grace;
         age > context.elapsed_since(start) + grace && last_heard(context, entry) < start + grace
     })
 }

@@ -50,8 +50,8 @@ pub(crate) async fn run(args: InstallArgs, say: &mut dyn FnMut(&str)) -> Result<
     let manager = Manager::of_this_machine()?;
     let replace_nodes = args.restore.as_ref().and_then(|restore| restore.replace_nodes);
     let (mut plan, restored_files) = restore::plan(args, say).await?;
-    let former_proxies = Proxies::stored();
-    let proxies = former_proxies.clone().with(|name| std::env::var(name).ok())?;
+    let previous_proxies = Proxies::stored();
+    let proxies = previous_proxies.clone().with(|name| std::env::var(name).ok())?;
     checks::run(&mut plan, &manager, say).await?;
     restore::check_address(&plan)?;
     backups::check_key(&plan).await?;
@@ -61,10 +61,10 @@ pub(crate) async fn run(args: InstallArgs, say: &mut dyn FnMut(&str)) -> Result<
     let mut installation = Installation {
         is_new_master: plan.server.as_ref().is_some_and(|args| !args.dir.join("master.json").exists()),
         is_new_node: plan.agent.as_ref().is_some_and(|args| !args.dir.join("node.json").exists()),
-        former_files: Service::ALL.map(|service| plan.dir(service).map_or_default(names_in)),
+        previous_files: Service::ALL.map(|service| plan.dir(service).map_or_default(names_in)),
         modules,
         proxies,
-        former_proxies,
+        previous_proxies,
         plan: &plan,
         manager: &manager,
         started: Vec::new(),
@@ -140,11 +140,11 @@ struct Installation<'a> {
     is_new_master: bool,
     is_new_node: bool,
     /// What the master's and the node's directories held before. Undoing never deletes it.
-    former_files: [Vec<OsString>; 2],
+    previous_files: [Vec<OsString>; 2],
     /// The kernel modules to load at boot.
     modules: Vec<&'static str>,
     proxies: Proxies,
-    former_proxies: Proxies,
+    previous_proxies: Proxies,
     /// The services that it started, each with its former stamp if it was installed before.
     started: Vec<(Service, Option<String>)>,
     /// A restore that is undone must leave no backup of its own at `--backup-to`.
@@ -270,7 +270,7 @@ impl Installation<'_> {
             Some(text) => write(kontiki_host::config_file::PATH, text, 0o600)?,
             None => files::remove_durably(Path::new(kontiki_host::config_file::PATH))?,
         }
-        self.former_proxies.store()?;
+        self.previous_proxies.store()?;
         let mut outcome = "Nothing was installed or changed.".to_owned();
         let mut has_left = false;
         for (service, former) in self.started.iter().rev() {
@@ -308,7 +308,7 @@ impl Installation<'_> {
 
     /// Deletes the new identities that no cluster knows. The others are kept for the next attempt, which the result says.
     fn discard_identities(&self, has_left: bool) -> Result<String> {
-        let [of_master, of_node] = &self.former_files;
+        let [of_master, of_node] = &self.previous_files;
         let mut kept = Vec::new();
         let mut is_forgotten = false;
         if let Some(args) = self.plan.server.as_ref().filter(|_| self.is_new_master) {

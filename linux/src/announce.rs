@@ -51,7 +51,7 @@ impl Link {
         self.index
     }
 
-    /// Its hardware address.
+    /// The interface's hardware address.
     pub fn mac(&self) -> [u8; 6] {
         self.mac
     }

@@ -87,7 +87,8 @@ pub(super) async fn admit(change: &Change<'_>, service: &Object) -> Result<()> {
     if !change.is("", "services") || Service::of(service).spec().external_ips().is_empty() {
         return Ok(());
     }
-    let (new, old) = (Wanted::of(service), change.old.map_or_default(Wanted::of));
+    let new = Wanted::of(service);
+    let old = change.old.map_or_default(Wanted::of);
     if !new.addresses.is_subset(&old.addresses) || !new.ports.is_subset(&old.ports) {
         // A Service that has just been written through another master counts.
         change.storage.barrier().await?;

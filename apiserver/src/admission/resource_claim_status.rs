@@ -19,7 +19,8 @@ const NODE_NAME: &str = "authentication.kubernetes.io/node-name";
 pub(super) fn admit(change: &Change<'_>, claim: &Object) -> Result<()> {
     let is_status = change.subresource == "status" && change.kind.group == GROUP && change.kind.plural == CLAIMS;
     let Some(old) = change.old.filter(|_| is_status) else { return Ok(()) };
-    let (mut errors, path) = (Errors::new(), Path::STATUS);
+    let mut errors = Errors::new();
+    let path = Path::STATUS;
     let new = ResourceClaim::like(claim).status();
     let old = ResourceClaim::like(old).status();
     let is_rebound = new.allocation() != old.allocation() || new.reserved_for().iter().ne(old.reserved_for());

@@ -46,22 +46,23 @@ pub(crate) static BY_DEFAULT: LazyLock<Catalog> =
     LazyLock::new(|| Catalog::new(RuntimeConfig::default().kinds().clone(), Vec::new(), None));
 
 impl Catalog {
-    /// These kinds that are built in, and these that users defined. What is the same in `former` is taken over from there.
-    pub(crate) fn new(built_in: Arc<[&'static Kind]>, mut custom: Vec<Custom>, former: Option<&Self>) -> Self {
+    /// These kinds that are built in, and these that users defined. What is the same in `previous` is taken over from there.
+    pub(crate) fn new(built_in: Arc<[&'static Kind]>, mut custom: Vec<Custom>, previous: Option<&Self>) -> Self {
         custom.sort_by_key(|one| (one.kind.group, one.kind.version, one.kind.plural));
-        let former = former.filter(|former| same_kinds(&former.built_in, &built_in));
+        let previous = previous.filter(|previous| same_kinds(&previous.built_in, &built_in));
         let mut catalog = Self {
             groups: groups(&built_in, &custom),
             built_in,
             custom,
-            of_shapes: former.map_or_default(|former| former.of_shapes.clone()),
+            of_shapes: previous.map_or_default(|previous| previous.of_shapes.clone()),
             ..Self::default()
         };
         let versions =
             catalog.groups.iter().flat_map(|(group, versions)| versions.iter().map(|version| (*group, *version)));
         let document = |key| {
-            let known =
-                former.filter(|former| former.same_version(&catalog, key)).and_then(|former| former.v3.get(&key));
+            let known = previous
+                .filter(|previous| previous.same_version(&catalog, key))
+                .and_then(|previous| previous.v3.get(&key));
             (key, known.cloned().unwrap_or_default())
         };
         catalog.v3 = versions.map(document).collect_map();

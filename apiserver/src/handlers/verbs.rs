@@ -124,7 +124,8 @@ pub(crate) async fn decode_as(
 
 /// A body names the object that the URL names: one without a name was hardly meant to take an object's place.
 pub(crate) fn check_name(context: &RequestContext, object: &apimachinery::Object) -> Result<()> {
-    let (own, url) = (object.name(), context.name());
+    let own = object.name();
+    let url = context.name();
     if own == url {
         return Ok(());
     }

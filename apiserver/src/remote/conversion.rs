@@ -171,7 +171,8 @@ impl Converter {
             }
             for ((place, original), mut object) in places.into_iter().zip(&batch).zip(self.review(&batch, to).await?) {
                 object.api_version.clone_from(&original.api_version);
-                let (value, revision) = (apimachinery::stored::value(&mut object), objects[place].revision());
+                let value = apimachinery::stored::value(&mut object);
+                let revision = objects[place].revision();
                 objects[place] = StoredObject::parse(&value, revision, to.field_paths).map_err(Status::internal)?;
             }
         }

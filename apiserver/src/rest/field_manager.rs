@@ -40,7 +40,8 @@ pub(crate) fn apply(
 fn with_writer<T>(context: &RequestContext, options: &WriteOptions, act: impl FnOnce(&Writer<'_>) -> T) -> T {
     let kind = context.resource.kind;
     let manager = manager(context, options);
-    let (api_version, now) = (kind.api_version(), apimachinery::time::format(context.env().now()));
+    let api_version = kind.api_version();
+    let now = apimachinery::time::format(context.env().now());
     let subresource = context.info().subresource();
     act(&Writer {
         manager: &manager,

@@ -158,7 +158,8 @@ async fn parent_preconditions(
 
 /// The CRD of a custom resource, unless its deletion has begun: an object created after that would outlive it.
 fn definition(context: &RequestContext) -> Result<ParentPrecondition> {
-    let (storage, kind) = (&context.server.storage, context.resource.kind);
+    let storage = &context.server.storage;
+    let kind = context.resource.kind;
     let name = format!("{}.{}", kind.plural, kind.group);
     let definitions = storage.resources().get("apiextensions.k8s.io", "customresourcedefinitions");
     let definitions = definitions.ok_or_else(|| context.not_found())?;

@@ -188,7 +188,7 @@ impl ApiServer {
     /// there cannot be one. One that users define may come later, and go again. What is switched off is there all the same:
     /// whoever asks here is part of the control plane.
     ///
-    /// Those of `known` that are still current are listed without being decoded. [`Self::request_bookmarks`] adds a bookmark.
+    /// The objects in `known` that are still current are listed without being decoded. [`Self::request_bookmarks`] adds a bookmark.
     pub fn local_source(
         &self,
         group: &str,

@@ -50,7 +50,7 @@ impl SourceItem {
         }))
     }
 
-    /// Its event, unless it is a bookmark.
+    /// The event, unless this item is a bookmark.
     pub fn into_event(self) -> Option<SourceEvent> {
         match self {
             Self::Event(event) => Some(event),

@@ -136,7 +136,9 @@ async fn a_replica_that_differs_from_the_leaders_is_shown_to_nobody() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_master_with_a_wrong_clock_sends_clients_elsewhere_until_it_is_set() {
-    let (hours, clock, chance) = (Arc::new(AtomicI64::new(0)), Env::real(), Env::real());
+    let hours = Arc::new(AtomicI64::new(0));
+    let clock = Env::real();
+    let chance = Env::real();
     let ahead = hours.clone();
     let now = move || clock.now() + SignedDuration::from_hours(ahead.load(Ordering::SeqCst));
     let masters = Fixture::three(Env::new(now, move || chance.random())).await;

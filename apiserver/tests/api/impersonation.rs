@@ -161,7 +161,8 @@ async fn constrained_impersonation_needs_a_right_to_the_identity_and_one_to_the_
 #[tokio::test(flavor = "multi_thread")]
 async fn a_log_line_names_its_request_without_what_may_be_secret() {
     let api = Fixture::start().await;
-    let (proxy, long) = ("/api/v1/namespaces/a/pods/b/proxy", format!("/{}", "x".repeat(255)));
+    let proxy = "/api/v1/namespaces/a/pods/b/proxy";
+    let long = format!("/{}", "x".repeat(255));
     for (uri, path) in [
         ("/api/v1/namespaces/a?token=secret".to_owned(), "/api/v1/namespaces/a"),
         (format!("{proxy}/reset/secret"), proxy),

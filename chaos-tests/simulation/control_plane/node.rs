@@ -205,7 +205,8 @@ impl Agent {
     }
 
     async fn renew(&self) -> bool {
-        let (sent, now) = (Instant::now(), apimachinery::time::format_micro(self.env.now()));
+        let sent = Instant::now();
+        let now = apimachinery::time::format_micro(self.env.now());
         let mut lease = json!({
             "metadata": {"name": self.name, "annotations": {fence::HEARTBEAT_ANNOTATION: now}},
             "spec": {"holderIdentity": self.name, "leaseDurationSeconds": LEASE_DURATION.as_secs(), "renewTime": now},

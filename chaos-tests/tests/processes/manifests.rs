@@ -57,7 +57,8 @@ pub(crate) fn files_become_objects_and_static_pods(cluster: &Cluster) {
     write_pod(cluster, "web.yaml", &pod("web", "first", ""));
     write_pod(cluster, "robot.yaml", &pod("robot", "robot", "serviceAccountName: default"));
 
-    let (first, mirror) = (started(cluster, "first", None), ready_mirror(&kubectl, "web-w1"));
+    let first = started(cluster, "first", None);
+    let mirror = ready_mirror(&kubectl, "web-w1");
     prints(&kubectl, "logs web-w1", "listens on port");
     assert!(kubectl.ok("exec web-w1 -- /demo env").contains("WHO=first"));
     kubectl.ok("delete pod web-w1 --wait=false");

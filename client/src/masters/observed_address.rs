@@ -87,12 +87,12 @@ impl Table {
 impl Master {
     /// True if it differs from the last.
     fn record_observed(&mut self, observed: Option<ObservedAddress>) -> bool {
-        let former = std::mem::replace(&mut self.observed, observed);
-        // The connections from the former address are dead, and nothing may come to say so.
-        if former.zip(observed).is_some_and(|(former, now)| former.seen != now.seen) {
+        let previous = std::mem::replace(&mut self.observed, observed);
+        // The connections from the previous address are dead, and nothing may come to say so.
+        if previous.zip(observed).is_some_and(|(previous, now)| previous.seen != now.seen) {
             self.cut();
         }
-        former != observed
+        previous != observed
     }
 }
 

@@ -110,7 +110,8 @@ impl NodePlan<'_> {
 
         let now = self.now;
         let mut state = without_failure(before.clone());
-        let (mut changes, mut event) = (json!({}), None);
+        let mut changes = json!({});
+        let mut event = None;
         match stage {
             Ok(Stage::NotDue) => {}
             Ok(Stage::Running(Progress::Moving)) if before.reason == BACKUP_LATE => {}

@@ -37,7 +37,8 @@ impl SteadyClock {
     /// The time, and for how long the wall clock has disagreed with it.
     fn read(&self) -> (Timestamp, Duration) {
         let mut trusted = self.trusted.lock();
-        let (wall, passed) = (self.env.now(), trusted.1.elapsed());
+        let wall = self.env.now();
+        let passed = trusted.1.elapsed();
         let expected = trusted.0.checked_add(passed).unwrap_or(wall);
         if wall.duration_since(expected).unsigned_abs() > JUMP {
             return (expected, passed);

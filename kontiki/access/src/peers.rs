@@ -4,7 +4,7 @@ use std::{fs, path::Path};
 
 use serde::{Deserialize, Serialize};
 
-/// Its name in a master's directory.
+/// The name of the peers' file in a master's directory.
 pub const FILE: &str = "peers.json";
 
 /// Where the other masters were last.

@@ -25,7 +25,9 @@ pub async fn analyse(kube: &kube::Client, masters: &[MemberReport], chosen: &[St
     let nodes = list(kube, real).await?;
     let volumes = list(kube, ListParams::default()).await?;
     let pods = list(kube, ListParams::default().fields("status.phase!=Succeeded,status.phase!=Failed")).await?;
-    let (masters, chosen, now) = (masters.to_vec(), chosen.to_vec(), apimachinery::clock::now());
+    let masters = masters.to_vec();
+    let chosen = chosen.to_vec();
+    let now = apimachinery::clock::now();
     let work = move || {
         let cluster = cluster::Cluster::new(nodes, pods, volumes, masters);
         analysis::analyse(&cluster, &chosen, now, placement::BUDGET)

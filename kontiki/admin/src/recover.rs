@@ -182,7 +182,8 @@ fn left_out(contents: &Contents, LeftOut { entries, first, last }: LeftOut) -> S
 async fn prepare(dir: &Path, master: &Master, view: View) -> Result<()> {
     let settings = master.settings.succeeded(random::random_id()?);
     let new = Master::new(settings, random::random_id()?, master.name.clone(), master.address, master.ports, true);
-    let (data, seed_member) = (dir.join(RECOVERED), crate::restore::seed_member(&new));
+    let data = dir.join(RECOVERED);
+    let seed_member = crate::restore::seed_member(&new);
     if data.exists() {
         fs::remove_dir_all(&data).with_context(|| format!("cannot remove {}", data.display()))?;
     }

@@ -244,7 +244,8 @@ impl Saved {
             settings.predecessors.push(contents.owner.cluster_id);
         }
         let master = kontiki_master::describe(args, settings, random::random_id()?, true)?;
-        let (data, seed_member) = (dir.join("data"), seed_member(&master));
+        let data = dir.join("data");
+        let seed_member = seed_member(&master);
         let skip =
             skip.unwrap_or_else(|| restore::revisions_to_skip(contents.revision, apimachinery::clock::system_time()));
         let (key, origin) = kontiki_master::origin_row(view, &master.settings, *takes_over)?;

@@ -75,7 +75,8 @@ struct Listed {
 }
 
 async fn list(admin: &Admin) -> Result<List<Listed>> {
-    let (now, mut items) = (apimachinery::clock::since_epoch().as_secs(), Vec::new());
+    let now = apimachinery::clock::since_epoch().as_secs();
+    let mut items = Vec::new();
     for row in admin.range(records::all(TOKENS)).await? {
         let record = serde_json::from_slice::<Record>(&row.value).ok();
         let record = record.as_ref();

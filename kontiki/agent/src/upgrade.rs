@@ -38,7 +38,8 @@ pub(crate) async fn check_masters(dir: &Path) -> Result<()> {
 /// The API of the masters that the node knows, with its own certificate.
 fn access(dir: &Path, node: &Node) -> Result<ApiAccess> {
     let masters = known_masters::all(dir, node)?;
-    let (servers, certificates) = (masters.iter().map(|it| format!("https://{it}")), Certificates::load(dir)?);
+    let servers = masters.iter().map(|it| format!("https://{it}"));
+    let certificates = Certificates::load(dir)?;
     let (authority, identity) = (certificates.trust.authorities, Some(certificates.client));
     Ok(ApiAccess { servers: servers.collect(), authority, identity, token: None, plugin: None })
 }

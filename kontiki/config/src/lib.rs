@@ -152,12 +152,12 @@ impl Config {
         self.arguments(service, |_| false)
     }
 
-    /// The text of a file with these settings, made from `former`. The lines of unchanged keys stay, with all comments.
-    pub fn to_text(&self, former: &str) -> String {
-        let unchanged = Self::parse(former).unwrap_or_default();
+    /// The text of a file with these settings, made from `previous`. The lines of unchanged keys stay, with all comments.
+    pub fn to_text(&self, previous: &str) -> String {
+        let unchanged = Self::parse(previous).unwrap_or_default();
         let is_kept = |key: &str| self.0.contains_key(key) && self.0.get(key) == unchanged.0.get(key);
         let (mut text, mut keeps) = (String::new(), true);
-        for line in former.lines() {
+        for line in previous.lines() {
             if line.starts_with(|first: char| first.is_ascii_lowercase()) {
                 keeps = is_kept(line.split(':').next().unwrap_or_default().trim_end());
             }

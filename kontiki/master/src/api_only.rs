@@ -91,8 +91,8 @@ impl ApiOnly {
     }
 
     async fn wait_out(&self, CrashLoop { crashes, last_cause, period }: &CrashLoop, recorder: &EventRecorder) {
-        let (began, until) =
-            (Instant::now(), apimachinery::clock::now().saturating_add(*period).unwrap_or(Timestamp::MAX));
+        let began = Instant::now();
+        let until = apimachinery::clock::now().saturating_add(*period).unwrap_or(Timestamp::MAX);
         let message = format!(
             "master {} has crashed {crashes} times, last from {last_cause}, and serves only the API until {until:.0}",
             self.name

@@ -18,7 +18,7 @@ const RETRY: Duration = Duration::from_millis(500);
 /// How long the leader waits before it logs why, and before it repeats that. Masters that start together need no warning.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Runs until told to end.
+/// Runs until `stop` is cancelled.
 pub(crate) async fn run(upgrades: Arc<Upgrades>, stop: CancellationToken) -> Result<()> {
     upgrades.service.api.while_leading(&stop, |_| lead(&upgrades)).await;
     stop.cancelled().await;

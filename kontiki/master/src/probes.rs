@@ -43,7 +43,8 @@ pub(crate) struct Probes {
 
 impl Probes {
     pub(crate) fn new(service: Arc<JoinService>) -> Arc<Self> {
-        let (etag, is_ready) = (Cached(Mutex::default()), Cached(Mutex::default()));
+        let etag = Cached(Mutex::default());
+        let is_ready = Cached(Mutex::default());
         Arc::new(Self { service, heartbeats: Heartbeats::default(), etag, is_ready })
     }
 
@@ -65,7 +66,8 @@ impl Probes {
         is_padded: bool,
         goes_on: Option<impl Fn() -> bool + Send + 'static>,
     ) {
-        let (probes, etag) = (self.clone(), self.etag());
+        let probes = self.clone();
+        let etag = self.etag();
         response.headers_mut().insert(ETAG, etag.into());
         if is_padded {
             response.headers_mut().insert(Heartbeats::PADDING, Heartbeats::padding());

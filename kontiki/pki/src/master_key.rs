@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::{Context as _, Result};
 
-/// Its file in a master's directory.
+/// The key's file in a master's directory.
 pub fn path(dir: &Path) -> PathBuf {
     dir.join("master.key")
 }

@@ -137,7 +137,7 @@ pub struct MasterRecord {
     pub address: IpAddr,
     /// The port of its API.
     pub port: u16,
-    /// Its address from outside the masters' network.
+    /// The master's address from outside the masters' network.
     #[serde(default)]
     pub external_address: Option<IpAddr>,
 }

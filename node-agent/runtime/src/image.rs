@@ -472,7 +472,10 @@ impl Inner {
                 permits
             })
         };
-        let (store, config, serving, permits) = (&self.store, &self.config, &self.serving, &*permits);
+        let store = &self.store;
+        let config = &self.config;
+        let serving = &self.serving;
+        let permits = &*permits;
         registry::Pull { store, config, serving, reference, secrets, permits, is_always, fallback, report }.run().await
     }
 }

@@ -266,7 +266,8 @@ impl Runtime {
         command.args(&self.flags).arg("--root").arg(self.dir.join("state"));
         command.arg("--log").arg(log).args(["--log-format", "json"]).args(args);
         command.current_dir(bundle).env("PATH", OCI_PATH).stdin(stream(0)?).stdout(stream(1)?).stderr(stream(2)?);
-        let (cgroup_procs, oom_score_adj) = (options.cgroup_procs.clone(), options.oom_score_adj);
+        let cgroup_procs = options.cgroup_procs.clone();
+        let oom_score_adj = options.oom_score_adj;
         let namespaces = options.namespaces.iter().map(File::open).collect::<io::Result<Vec<_>>>()?;
         sys::before_exec(&mut command, move || {
             sys::reset_signals();

@@ -124,7 +124,8 @@ async fn pass_on(
     mut listed: Slices,
     translated: mpsc::Sender<Change<EndpointSlice>>,
 ) {
-    let (mut changes, mut health) = (masters.changes(), network.peer_health());
+    let mut changes = masters.changes();
+    let mut health = network.peer_health();
     let mut view = View::of(&masters, &network);
     let mut api: Option<EndpointSlice> = None;
     let mut resets = BTreeMap::new();

@@ -40,7 +40,8 @@ pub(super) struct Names {
 
 /// Starts cluster DNS, which needs no master.
 pub(super) async fn serve_names(tasks: &mut Tasks, context: &Context) -> io::Result<Names> {
-    let (config, options) = (&context.config, &context.config.options.network);
+    let config = &context.config;
+    let options = &context.config.options.network;
     let zone = dns::Zone::new(&config.cluster_domain);
     let inputs = dns::Inputs { network: context.network.clone(), resolver_file: options.resolver_file().to_owned() };
     let port;

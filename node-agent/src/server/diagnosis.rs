@@ -26,6 +26,7 @@ pub(crate) fn router<S: Clone + Send + Sync + 'static>(config: Arc<Config>, netw
 
 async fn serve(State((config, settings, network)): State<(Arc<Config>, Value, Arc<PodNetwork>)>) -> Json<Value> {
     let expires = config.tls.expiry();
-    let (now, impaired) = (apimachinery::clock::now(), network.impaired_peers());
+    let now = apimachinery::clock::now();
+    let impaired = network.impaired_peers();
     Json(json!({ "time": now, "certificateExpires": expires, "settings": settings, "impairedPeers": impaired }))
 }

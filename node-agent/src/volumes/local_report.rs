@@ -110,7 +110,8 @@ impl Reporter {
             return Ok(INTERVAL);
         };
 
-        let (mut spec, sent) = (object.spec.clone(), object.status.take());
+        let mut spec = object.spec.clone();
+        let sent = object.status.take();
         self.runner.follow(std::mem::take(&mut spec.tasks), sent.as_ref());
         let status = self.survey(&spec, sent.as_ref()).await;
         let is_served = status.deleted.len() == spec.delete.len() && spec.recover.is_empty();
@@ -145,7 +146,8 @@ impl Reporter {
     /// The status as it is now. If the pool cannot be read, it is the last one with the reason.
     async fn survey(&mut self, spec: &NodeStorageSpec, sent: Option<&NodeStorageStatus>) -> NodeStorageStatus {
         let (sent, now) = (sent.cloned().unwrap_or_default(), apimachinery::clock::now());
-        let (inputs, spec) = (self.inputs.clone(), spec.clone());
+        let inputs = self.inputs.clone();
+        let spec = spec.clone();
         let (mut status, ready) = match on_thread(move || survey_pool(&inputs, &spec)).await {
             Ok(status) => {
                 (status, Condition::ready(Status::True, "PoolOpen", "the node can use its local volumes", now))

@@ -52,7 +52,8 @@ fn stub_problem(der: &[u8]) -> Option<&'static str> {
 
 /// An issued certificate fits the request and the times in the status. `now` is in seconds since the epoch.
 pub(super) fn check_issued(request: &Object, now: i64) -> Errors {
-    let (mut errors, status) = (Errors::new(), Path::STATUS);
+    let mut errors = Errors::new();
+    let status = Path::STATUS;
     match PodCertificateRequest::like(request).status().certificate_chain().len() {
         0 => {}
         1..=CHAIN_MAX => {
@@ -145,7 +146,8 @@ mod tests {
     #[test]
     fn a_certificate_fits_its_request() {
         let (key, start) = (KeyPair::generate().unwrap(), "2026-01-01T00:00:00Z");
-        let (leaf, now) = (certificate(&key, "a.b"), apimachinery::time::parse(start).unwrap().as_second());
+        let leaf = certificate(&key, "a.b");
+        let now = apimachinery::time::parse(start).unwrap().as_second();
         let other = certificate(&KeyPair::generate().unwrap(), "a.b");
         let mut issued = Object::of("certificates.k8s.io/v1", "PodCertificateRequest").unwrap();
         issued.set("spec.stubPKCS10Request", STANDARD.encode(stub(&key)));

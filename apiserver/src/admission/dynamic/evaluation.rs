@@ -106,7 +106,7 @@ pub(super) struct Failure {
 pub(super) enum FailureKind {
     /// The expression does not compile.
     Compilation,
-    /// Its evaluation failed.
+    /// The evaluation of the expression failed.
     Evaluation,
     /// The budget is used up, and no further expression may run.
     Budget,

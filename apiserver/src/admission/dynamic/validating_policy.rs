@@ -173,7 +173,9 @@ impl<'a> Verdict<'a> {
 
     /// Takes the binding's `validationActions`.
     fn act(&mut self, request: &Request<'_>, binding: &'a Binding, violation: &Violation) {
-        let (policy, name, message) = (binding.policy.as_str(), binding.name.as_str(), &violation.failure.message);
+        let policy = binding.policy.as_str();
+        let name = binding.name.as_str();
+        let message = &violation.failure.message;
         for action in &binding.actions {
             self.tally.add(binding, action, violation.failure.kind);
             match action.as_str() {

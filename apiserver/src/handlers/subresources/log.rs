@@ -42,7 +42,8 @@ pub(super) async fn get(context: &RequestContext) -> Result<Response> {
     }
     let given = AGENT_OPTIONS.into_iter().filter_map(|key| Some((key, context.query().get(key)?)));
     let query: Vec<String> = given.map(|(key, value)| format!("{key}={}", percent::encode(value))).collect();
-    let (namespace, name) = (context.namespace(), pod.name());
+    let namespace = context.namespace();
+    let name = pod.name();
     let uri = format!("/containerLogs/{namespace}/{name}/{container}?{}", query.join("&"));
     let agent = Agent::of(context, &node)?;
     let request = Request::get(&uri).header(header::HOST, &node).body(Body::empty());

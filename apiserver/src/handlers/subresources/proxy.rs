@@ -119,7 +119,8 @@ async fn to(context: &RequestContext, target: &Target, path: &str, body: Body) -
 
 /// The path up to and including `proxy`.
 fn prefix(context: &RequestContext) -> String {
-    let (resource, name) = (context.info().resource(), context.name());
+    let resource = context.info().resource();
+    let name = context.name();
     match context.namespace() {
         "" => format!("/api/v1/{resource}/{name}/proxy"),
         namespace => format!("/api/v1/namespaces/{namespace}/{resource}/{name}/proxy"),

@@ -36,7 +36,8 @@ pub(super) async fn command(context: &RequestContext, what: &str) -> Result<Resp
     let words = context.query().all("command").map(|word| format!("command={}", percent::encode(word)));
     let streams = STREAMS.iter().filter(|(own, _)| context.query().is_true(own)).map(|(_, name)| format!("{name}=1"));
     let query: Vec<String> = words.chain(streams).collect();
-    let (namespace, name) = (context.namespace(), pod.name());
+    let namespace = context.namespace();
+    let name = pod.name();
     connect(context, &pod, &format!("/{what}/{namespace}/{name}/{container}?{}", query.join("&"))).await
 }
 
@@ -45,7 +46,8 @@ pub(super) async fn port_forward(context: &RequestContext) -> Result<Response> {
     let pod = begin(context).await?;
     let ports: Vec<String> =
         context.query().all("ports").map(|port| format!("port={}", percent::encode(port))).collect();
-    let (namespace, name) = (context.namespace(), pod.name());
+    let namespace = context.namespace();
+    let name = pod.name();
     connect(context, &pod, &format!("/portForward/{namespace}/{name}?{}", ports.join("&"))).await
 }
 

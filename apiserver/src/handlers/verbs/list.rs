@@ -27,7 +27,8 @@ async fn read(context: &RequestContext, freshness: Freshness) -> Result<Response
     let show = Show::parse(&options.include_object, context.encoding)?;
     let selection = Selection::parse(&context.resource, &options)?;
     context.check_list_revision(&options).await?;
-    let (storage, resource) = (&context.server.storage, &context.resource);
+    let storage = &context.server.storage;
+    let resource = &context.resource;
     let gzip = negotiation::accepts_gzip(context.headers());
     let size;
     let (body, compressed) =

@@ -120,7 +120,8 @@ fn check_identity(original: &Object, converted: &Object) -> Result<(), String> {
 
 /// A webhook may change labels and annotations, and nothing else in the metadata.
 fn restore_metadata(original: &Object, converted: &mut Object) -> Result<(), String> {
-    let (mut errors, path) = (Errors::default(), Path::METADATA);
+    let mut errors = Errors::default();
+    let path = Path::METADATA;
     if converted.labels() != original.labels() {
         meta::check_labels(converted.labels(), &path.field("labels"), &mut errors);
     }

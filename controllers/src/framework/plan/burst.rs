@@ -20,7 +20,8 @@ pub(crate) struct Burst {
 impl Burst {
     /// Takes acts until it is full; the others are never built.
     pub(crate) fn take(&mut self, requests: impl IntoIterator<Item = PlannedRequest>) -> Vec<PlannedRequest> {
-        let (mut requests, mut taken) = (requests.into_iter(), Vec::new());
+        let mut requests = requests.into_iter();
+        let mut taken = Vec::new();
         while !self.is_full()
             && let Some(request) = requests.next()
         {

@@ -31,7 +31,8 @@ fn node(name: usize, zone: usize, letter: char) -> Observed {
         'A' | 'M' => "00:04:00",
         _ => "00:00:00",
     });
-    let (created, reason) = ((letter == 'j').then_some(&since), matches!(letter, 'm' | 'M').then_some(NOT_BACK));
+    let created = (letter == 'j').then_some(&since);
+    let reason = matches!(letter, 'm' | 'M').then_some(NOT_BACK);
     let node = json!({
         "metadata": {"name": name.to_string(), "labels": labels, "creationTimestamp": created}, "spec": {"taints": taints},
         "status": {"conditions": [{"type": "Ready", "status": ready, "lastTransitionTime": since, "reason": reason}]},

@@ -52,7 +52,8 @@ fn path(caches: &Caches, namespace: &str, pods: &str, metric: &MetricSpec) -> Re
 
 /// An autoscaler sees only its own namespace, whichever one the metric names.
 fn object(caches: &Caches, source: &ObjectMetricSource) -> Result<String, String> {
-    let (object, metric) = (&source.described_object, percent::encode(&source.metric.name));
+    let object = &source.described_object;
+    let metric = percent::encode(&source.metric.name);
     let api_version = object.api_version.as_deref().unwrap_or_default();
     let group = api_version.split_once('/').unwrap_or_default().0;
     if group.is_empty() && object.kind == "Namespace" {

@@ -129,7 +129,8 @@ impl<'a> Listener<'a> {
                 why.map(|why| Fault::new("UnsupportedValue", why))
             }
         };
-        let (wanted, possible) = (&spec.allowed_routes.kinds, protocol.map_or_default(Protocol::route_kinds));
+        let wanted = &spec.allowed_routes.kinds;
+        let possible = protocol.map_or_default(Protocol::route_kinds);
         let is_wanted = |kind: &&str| wanted.is_empty() || wanted.iter().any(|wanted| wanted.is(GROUP, kind));
         let unknown = wanted.iter().find(|wanted| !possible.iter().any(|kind| wanted.is(GROUP, kind)));
         let unknown = unknown.map(|wanted| {

@@ -45,7 +45,9 @@ impl Ingress {
         };
         // With the wildcards, so that they are refused and not ignored.
         let implied = [Tls { hosts: Vec::new(), secret_name: default_secret(&self.metadata) }];
-        let (mut certificates, mut count, of_rules) = (Vec::new(), 0, names(&implied[0]));
+        let mut certificates = Vec::new();
+        let mut count = 0;
+        let of_rules = names(&implied[0]);
         for tls in if self.spec.is_tls_implied { &implied[..] } else { &self.spec.tls } {
             let hosts = if tls.hosts.is_empty() { of_rules.clone() } else { names(tls) };
             count += hosts.len().max(1);

@@ -102,7 +102,8 @@ impl Plugin {
 impl Run {
     fn new(config: &ExecConfig, authority: &str) -> Self {
         let decoded = execute(config).and_then(|output| decode(config, &output, authority));
-        let (ended, command) = (apimachinery::clock::now(), config.command.as_deref().unwrap_or_default());
+        let ended = apimachinery::clock::now();
+        let command = config.command.as_deref().unwrap_or_default();
         let (outcome, stale_at) = match decoded {
             Ok((credential, expires)) => (Ok(credential), expires),
             Err(error) => (Err(format!("the credential plugin {command:?} {error:#}")), ended + RETRY_PAUSE),

@@ -226,7 +226,8 @@ async fn clock_offset(access: &ApiAccess, stream: TlsStream<TcpStream>) -> Resul
     let review = json!({ "apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview" });
     let sent = apimachinery::clock::now();
     let response = sender.send_request(request.body(Full::new(Bytes::from(review.to_string())))?).await?;
-    let (received, (head, body)) = (apimachinery::clock::now(), response.into_parts());
+    let received = apimachinery::clock::now();
+    let (head, body) = response.into_parts();
     let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(anyhow::Error::from_boxed)?;
     let review: Value = serde_json::from_slice(&body.to_bytes()).unwrap_or_default();
     let time: Timestamp = match metadata(&review).creation_timestamp().as_str() {

@@ -54,7 +54,8 @@ pub(super) async fn rotate(admin: &mut Admin, args: RetireArgs, say: &mut dyn Fn
         }
     };
     let api = Api::connect(admin).await?;
-    let (secrets, now) = (old_secrets(admin, &api).await?, apimachinery::clock::now().as_second());
+    let secrets = old_secrets(admin, &api).await?;
+    let now = apimachinery::clock::now().as_second();
     let mut dependents: Vec<String> = secrets
         .iter()
         .map(|secret| format!("Secret {} holds an old token: create it again", full_name(secret)))

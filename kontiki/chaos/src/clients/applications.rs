@@ -228,7 +228,8 @@ impl Applications {
 
     /// Waits until every agent follows the API again, all pods are ready, and the clients are served steadily after `since`.
     pub(crate) async fn settle(&self, session: &Session, since: Instant) -> Result<()> {
-        let (pods, round) = (session.collection("pods"), jiff::Timestamp::now().as_millisecond());
+        let pods = session.collection("pods");
+        let round = jiff::Timestamp::now().as_millisecond();
         let markers =
             || self.cluster.workers().map(|host| (format!("{PREFIX}marker-{round}-{}", host.name), &host.name));
         for (name, worker) in markers() {

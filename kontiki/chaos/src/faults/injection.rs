@@ -330,8 +330,8 @@ impl Injection {
     async fn long_flushes(&self, cluster: &Cluster) -> Result<u64> {
         let mut all = 0;
         for host in &self.hosts {
-            let told = timeout(METRICS_TIMEOUT, flushes::long(cluster, cluster.host(host)?)).await;
-            all += told.with_context(|| format!("{host} serves no metrics"))??;
+            let flushes = timeout(METRICS_TIMEOUT, flushes::long(cluster, cluster.host(host)?)).await;
+            all += flushes.with_context(|| format!("{host} serves no metrics"))??;
         }
         Ok(all)
     }

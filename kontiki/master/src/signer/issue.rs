@@ -94,7 +94,8 @@ pub(super) async fn issue(
 }
 
 fn validity(authority: &Authority, lifetime: Duration) -> anyhow::Result<Validity> {
-    let (now, lifetime) = (apimachinery::clock::now(), SignedDuration::try_from(lifetime)?);
+    let now = apimachinery::clock::now();
+    let lifetime = SignedDuration::try_from(lifetime)?;
     let end = Signed::read(authority.cert(), authority.cert())?.validity.until;
     ensure!(now < end, "the cluster's CA has expired");
     let from = now.checked_sub(BACKDATE)?;

@@ -158,7 +158,8 @@ mod tests {
 
     #[test]
     fn the_end_of_an_authority_is_told_two_years_before() {
-        let (authority, now) = (Authority::generate("test").unwrap(), apimachinery::clock::now());
+        let authority = Authority::generate("test").unwrap();
+        let now = apimachinery::clock::now();
         let after = |years: i64| authority_ends(authority.cert(), now + SignedDuration::from_hours(years * 365 * 24));
         assert_eq!([after(0), after(7)], [None, None]);
         assert!(after(9).unwrap().contains("kontiki renew-authorities"));

@@ -169,7 +169,8 @@ impl Supervisor {
             Preference::Full
         };
         let challenge_max = if is_in_contact && is_settled { Preference::Full } else { Preference::Degraded };
-        let (mut standings, unreachable) = (BTreeMap::new(), self.inputs.network.unreachable_peers());
+        let mut standings = BTreeMap::new();
+        let unreachable = self.inputs.network.unreachable_peers();
         for service in self.inputs.balancers.0.state.lock().pooled.values() {
             for (address, nodes) in &service.addresses {
                 let has_endpoint = nodes.contains(&self.inputs.node_name);

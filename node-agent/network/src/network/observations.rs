@@ -16,7 +16,7 @@ use crate::tasks::send_if_changed;
 pub struct Observations {
     /// The closely watched nodes that have replied recently.
     pub heard: BTreeSet<String>,
-    /// Those that have not replied for [`kontiki_api::node_loss::MISSED_AFTER`].
+    /// The closely watched nodes that have not replied for [`kontiki_api::node_loss::MISSED_AFTER`].
     pub missed: BTreeSet<String>,
     /// The nodes that only small packets reach.
     pub(crate) narrow: BTreeSet<String>,

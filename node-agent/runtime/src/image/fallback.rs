@@ -70,7 +70,8 @@ pub(super) fn archive_of_latest(index: &Index, reference: &Reference) -> Option<
 impl Images {
     /// This node's import of a name that the archive at `path` has, unless another node has a later one.
     pub(super) async fn last_import(&self, reference: &Reference, path: PathBuf) -> Result<Option<Arc<Image>>, Error> {
-        let (name, answers) = (reference.to_string(), ask_after_imports(&self.inner.config, reference).await);
+        let name = reference.to_string();
+        let answers = ask_after_imports(&self.inner.config, reference).await;
         let last = newest(&answers, &self.inner.store.index().answer(&name));
         match last {
             Some(import) if !import.holders.is_empty() => return Ok(None),

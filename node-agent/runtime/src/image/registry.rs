@@ -172,7 +172,8 @@ impl Pull<'_> {
     }
 
     async fn try_endpoint(&self, endpoint: Endpoint) -> Result<Image, Failure> {
-        let (timeout, has_responded) = (self.config.progress_deadline, Arc::clone(&self.report.has_responded));
+        let timeout = self.config.progress_deadline;
+        let has_responded = Arc::clone(&self.report.has_responded);
         let connection = blocking(move || Ok(Connection::new(endpoint, timeout, has_responded))).await??;
         let mut refusal = None;
         for secret in self.secrets {

@@ -12,7 +12,8 @@ use crate::pod::{name, namespace};
 impl Worker {
     /// Runs before a container starts.
     pub(super) async fn place_logs(&self, pod: &Pod) {
-        let (directory, var_log) = (self.log_dir(pod), self.context.config.options.var_log.clone());
+        let directory = self.log_dir(pod);
+        let var_log = self.context.config.options.var_log.clone();
         self.attempt("move the logs to /var/log/pods", move || layout::place(&directory, var_log.as_deref())).await;
     }
 

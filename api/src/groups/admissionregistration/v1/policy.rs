@@ -44,7 +44,8 @@ pub(super) fn param_kind(policy: &Object) -> String {
 /// Checks everything up to what the policy does. Returns the compiler for that, with the variables declared.
 pub(super) fn check(policy: &Object, errors: &mut Errors) -> Compiler {
     let spec = ValidatingAdmissionPolicy::like(policy).spec();
-    let (path, mut compiler) = (Path::SPEC, Compiler::of_policy(policy));
+    let path = Path::SPEC;
+    let mut compiler = Compiler::of_policy(policy);
     errors.check_one_of(&path.field("failurePolicy"), spec.failure_policy(), &["Fail", "Ignore"]);
     if let Some(kind) = spec.param_kind().present() {
         check_param_kind(kind, &path.field("paramKind"), errors);

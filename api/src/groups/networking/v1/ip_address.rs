@@ -25,7 +25,8 @@ pub static KIND: Kind = Kind {
     name_rule: canonical_address,
     check,
     check_update: |new, old, errors| {
-        let (path, parent) = (Path::SPEC, IPAddress::of(new).spec().parent_ref());
+        let path = Path::SPEC;
+        let parent = IPAddress::of(new).spec().parent_ref();
         if parent != IPAddress::of(old).spec().parent_ref() {
             errors.invalid(&path.field("parentRef"), shown_in_full(parent.as_node()), "field is immutable");
         }

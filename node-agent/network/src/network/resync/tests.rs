@@ -117,7 +117,8 @@ fn a_join_hides_no_damage_and_replaces_no_route_of_another_program() {
 fn each_kind_of_damage_is_found_by_the_next_check() {
     TestHost::new().run(|settings| async move {
         let mut resync = open(settings).await;
-        let (network, topology) = (resync.network.clone(), topology(2..=3));
+        let network = resync.network.clone();
+        let topology = topology(2..=3);
         settle(&mut resync, &topology).await;
         let pod = network.attach("pod").await.unwrap();
         let (tunnel, link) = (&network.tunnel, network.link_name("pod"));

@@ -63,7 +63,9 @@ impl Chooser {
         self.last_exposed.retain(|_, at| at.elapsed() < SWITCH_GRACE);
         self.last_exposed.extend(was_exposed.iter().map(|name| (name.clone(), Instant::now())));
 
-        let (mut peer_paths, mut kinds, mut uses) = (BTreeMap::new(), Vec::new(), Vec::new());
+        let mut peer_paths = BTreeMap::new();
+        let mut kinds = Vec::new();
+        let mut uses = Vec::new();
         let (mut exposed, mut tunnel_only) = (BTreeSet::new(), BTreeSet::new());
         for peer in &plan.peers {
             let standing = |id: &Id| links.get(id)?.standing(&peer.key(id.slot)?);

@@ -37,7 +37,8 @@ fn await_avoided(node: &Node, names: &[&str]) {
 
 /// Shows that messages pass in both directions.
 fn await_report(from: &Node, to: &Node) {
-    let (name, pods) = (from.network.agent(), ReadinessOverrides::from([(PodId::of("web"), false)]));
+    let name = from.network.agent();
+    let pods = ReadinessOverrides::from([(PodId::of("web"), false)]);
     from.network.set_pod_health(name, pods.clone());
     eventually_blocking(TIMEOUT, || {
         (to.network.pod_health.borrow().get(name) == Some(&pods)).then_some(()).ok_or("none")
