@@ -94,6 +94,12 @@ pub(crate) fn namespaces(caches: &Caches) -> Vec<String> {
     config_maps(caches).filter(|(_, entry)| read(entry).is_some()).map(|(namespace, _)| namespace).collect()
 }
 
+/// The hosts that have a certificate by an old ledger.
+pub(crate) fn certified_hosts(caches: &Caches) -> BTreeSet<String> {
+    let files = config_maps(caches).filter_map(|(_, entry)| read(&entry));
+    files.flat_map(|file| file.issued.into_values()).flat_map(|issued| issued.hosts).collect()
+}
+
 pub(super) fn remaining(caches: &Caches) -> Remaining {
     let mut remaining = Remaining::default();
     for (namespace, entry) in config_maps(caches) {

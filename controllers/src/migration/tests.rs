@@ -194,6 +194,10 @@ fn a_ledger_is_removed_without_waiting_for_other_namespaces() {
     assert!((0..30).any(|_| write_once(&caches, &ACME_LEDGERS) && acme_ledger::namespaces(&caches) == ["b"]));
     assert!(!caches.of(&ACME_CERTIFICATES).in_namespace("a").is_empty());
     assert!(caches.of(&ACME_CERTIFICATES).in_namespace("b").is_empty());
+    assert!(!acme_ledger::certified_hosts(&caches).is_empty(), "those of b stay reserved");
+
+    migrate(&caches);
+    assert!(acme_ledger::certified_hosts(&caches).is_empty());
 }
 
 #[test]

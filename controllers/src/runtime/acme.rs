@@ -38,7 +38,7 @@ use super::apply_plan::{delete, request};
 use super::worker::log_span;
 use super::{Acting, migration, object_path};
 use crate::acme::requests::{Requester, can_request};
-use crate::acme::{Options, Survey, Task, WriteErrors, annotation, secret, survey};
+use crate::acme::{Options, Purpose, Survey, Task, WriteErrors, annotation, secret, survey};
 use crate::framework::caches::resources::{
     ACME_CERTIFICATES, CONFIG_MAPS, CUSTOM_RESOURCE_DEFINITIONS, HOST_CLAIMS, INGRESS_CLASSES, INGRESSES, NAMESPACES,
     SECRETS,
@@ -159,7 +159,7 @@ pub(super) async fn run(acting: Arc<Acting>, options: Option<Options>, recorder:
                 watches.changed.notify_one();
             }
             watches.watch(caches, SECRETS, concerns_secret);
-            tasks.into_iter().for_each(|task| running.start(issuer, task));
+            without_unmigrated_hosts(caches, tasks).into_iter().for_each(|task| running.start(issuer, task));
         }
         store::apply(&acting, writes, |secret| running.hosts.contains_key(secret)).await;
         for requester in &requesters {
@@ -200,6 +200,13 @@ async fn update_errors(acting: &Acting, recorder: &EventRecorder, errors: &mut W
     for namespace in acme_ledger::namespaces(&acting.caches) {
         errors.insert(namespace, (retry_at, UNMIGRATED.to_owned()));
     }
+}
+
+/// A survey does not see who has the certificate of a host in an old ledger, so no other namespace may begin to get one.
+fn without_unmigrated_hosts(caches: &Caches, mut tasks: Vec<Task>) -> Vec<Task> {
+    let certified = acme_ledger::certified_hosts(caches);
+    tasks.retain(|task| task.purpose != Purpose::New || task.hosts.keys().all(|host| !certified.contains(host)));
+    tasks
 }
 
 /// Writes a requester's notices to its annotation, and records an Event for each that is new.
