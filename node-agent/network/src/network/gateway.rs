@@ -88,7 +88,7 @@ impl Gateway {
     /// `guarded` are the interfaces that forward only for the sake of gateways.
     fn rules(&self, guarded: &BTreeSet<String>) -> Batch {
         let r0 = Register(0);
-        let inside = Step::Within(r0, self.network.into(), 24);
+        let inside = Step::Within(self.network.into(), 24);
         let mut batch = Batch::new(&self.table());
         batch.renew_table();
         batch.add_base_chain("postrouting", Hook::Postrouting);
@@ -99,7 +99,7 @@ impl Gateway {
         batch.add_base_chain("forward", Hook::Forward);
         batch.add_rule("forward", &[Step::FromInterface(self.interface.clone()), Step::ClampSegmentSize]);
         // Responses come back, but the machine does not become a router for its neighbours.
-        batch.add_rule("forward", &[Step::Established(r0), Step::Accept]);
+        batch.add_rule("forward", &[Step::Established, Step::Accept]);
         for interface in guarded {
             batch.add_rule("forward", &[Step::FromInterface(interface.clone()), Step::Drop]);
         }

@@ -163,7 +163,7 @@ impl Chain {
     /// Adds a rule for each family that acts if `key` loads an address of the set.
     fn look_up(&mut self, key: &[Step], set: &Set, action: &Step) {
         for family in Family::BOTH {
-            let rest = [Step::InSet(set.name_for(family), R0), action.clone()];
+            let rest = [Step::InSet(set.name_for(family)), action.clone()];
             self.rules.push((Some(family), [key, rest.as_slice()].concat()));
         }
     }
@@ -183,7 +183,7 @@ impl Chain {
                             Step::IsProtocol(*protocol),
                             Step::Destination(R0),
                             Step::Port(Register(family.registers())),
-                            Step::InSet(set.name_for(family), R0),
+                            Step::InSet(set.name_for(family)),
                             Step::Accept,
                         ];
                         chain.rules.push((Some(family), steps));
@@ -208,7 +208,7 @@ fn dns_queries(ports: &[Port], listener: u16) -> Vec<Vec<Step>> {
         };
         if ports.is_empty() || ports.iter().any(is_dns) {
             let port = Step::Ports(listener, listener);
-            queries.push(vec![Step::IsProtocol(wanted), port, Step::Translated(R0), Step::ToThisHost(R0)]);
+            queries.push(vec![Step::IsProtocol(wanted), port, Step::Translated, Step::ToThisHost]);
         }
     }
     queries

@@ -81,8 +81,8 @@ impl Table {
             batch.add_set(map, &[Part::Interface], &Values::Chains);
         }
         batch.add_set(HAIRPIN, &[Part::Interface, Part::Interface], &Values::None);
-        let hairpin = vec![Step::InputName(r0), Step::OutputName(r4), Step::In(HAIRPIN, r0), Step::Accept];
-        let [ingress, egress] = ISOLATED.map(|map| Step::GotoBy(map, r0));
+        let hairpin = vec![Step::InputName(r0), Step::OutputName(r4), Step::In(HAIRPIN), Step::Accept];
+        let [ingress, egress] = ISOLATED.map(Step::GotoBy);
         let mut rules = 0;
         // Each direction has a base chain of its own, so that one's accept does not skip the other. The node's own connections to its
         // pods, such as probes, pass none of them.
@@ -92,7 +92,7 @@ impl Table {
             ("to-node", Hook::Input, vec![Step::NeighbourDiscovery, Step::Accept], [Step::InputName(r0), egress]),
         ] {
             batch.add_base_chain(chain, hook);
-            for rule in [[Step::Established(r0), Step::Accept].as_slice(), exception.as_slice(), dispatch.as_slice()] {
+            for rule in [[Step::Established, Step::Accept].as_slice(), exception.as_slice(), dispatch.as_slice()] {
                 batch.add_rule(chain, rule);
                 rules += 1;
             }

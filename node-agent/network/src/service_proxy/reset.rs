@@ -55,8 +55,7 @@ pub(super) fn reset_ranges(
 ) -> io::Result<BTreeMap<LostNode, Connections>> {
     let lost_node = |ends: &Ends| ranges.iter().find(|(range, _)| range.contains(ends.far.0)).map(|(_, node)| node);
     let select = |flow: &Flow| Ends::of_either(flow).find(|ends| lost_node(ends).is_some());
-    let to_range =
-        |range: &Cidr| vec![Step::Destination(Register(0)), Step::Within(Register(0), range.network(), range.prefix())];
+    let to_range = |range: &Cidr| vec![Step::Destination(Register(0)), Step::Within(range.network(), range.prefix())];
 
     let mut found: BTreeMap<LostNode, Connections> = BTreeMap::new();
     for family in families() {
@@ -93,10 +92,10 @@ pub(super) fn notify_far_ends(connections: &Connections) -> io::Result<()> {
 pub(super) fn reset(table: &str, service: IpAddr, endpoint: (IpAddr, u16)) -> io::Result<()> {
     let (r0, bits) = (Register(0), if service.is_ipv4() { 32 } else { 128 });
     let (address, [high, low]) = (endpoint.0, endpoint.1.to_be_bytes());
-    let to_service = [Step::OriginalDestination(r0), Step::Within(r0, service, bits)];
-    let to_address = [Step::Destination(r0), Step::Within(r0, address, bits)];
+    let to_service = [Step::OriginalDestination(r0), Step::Within(service, bits)];
+    let to_address = [Step::Destination(r0), Step::Within(address, bits)];
     // If both ends are on this node, only the port tells the directions apart.
-    let to_port = [Step::Port(r0), Step::Equal(r0, [high, low, 0, 0])];
+    let to_port = [Step::Port(r0), Step::Equal([high, low, 0, 0])];
     let ends = |flow: &Flow| ((flow.to.0, flow.answered_by) == (service, endpoint)).then(|| Ends::of_client(flow));
     reset_flows(table, Family::of(service), &ends, &[[to_service, to_address, to_port].concat()]).map(drop)
 }
@@ -117,7 +116,7 @@ fn reset_flows(
     }
     let raw = raw_socket(family)?;
     // An attempt to connect is left alone. Some clients repeat a refused one, and so wait longer than for one timeout.
-    let is_open = [Step::IsProtocol(TCP), Step::Established(Register(0))];
+    let is_open = [Step::IsProtocol(TCP), Step::Established];
     let mut batch = Batch::of(family, &table);
     batch.renew_table();
     for (chain, hook) in [("input", Hook::Input), ("forward", Hook::Forward), ("output", Hook::FilterOutput)] {

@@ -118,9 +118,8 @@ impl Shared {
             Self::Spread(scope, count) => spread(family, *scope, *count),
             Self::Sticky(scope, count, seconds) => sticky(family, *scope, *count, *seconds),
             Self::Sources(ranges, chain) => {
-                let r0 = Register(0);
-                let within = |range: &Cidr| Step::Within(r0, range.address(), range.prefix());
-                let pass = |range: &Cidr| vec![Step::Source(r0), within(range), Step::GotoChain(chain.clone())];
+                let within = |range: &Cidr| Step::Within(range.address(), range.prefix());
+                let pass = |range: &Cidr| vec![Step::Source(Register(0)), within(range), Step::Goto(chain.clone())];
                 ranges.iter().map(pass).chain([vec![Step::Drop]]).collect()
             }
         };
@@ -338,14 +337,14 @@ fn frame(family: Family, links: &Links, batch: &mut Batch) {
 
     batch.add_chain(REFUSE);
     // Both answers end the packet. The kernel limits how often it says the second one, so connections get the first.
-    batch.add_rule(REFUSE, &[Step::Protocol(r0), Step::Equal(r0, [Protocol::TCP.0, 0, 0, 0]), Step::Reset]);
+    batch.add_rule(REFUSE, &[Step::Protocol(r0), Step::Equal([Protocol::TCP.0, 0, 0, 0]), Step::Reset]);
     batch.add_rule(REFUSE, &[Step::Unreachable]);
     batch.add_chain(DISCARD);
     batch.add_rule(DISCARD, &[Step::Drop]);
 
     // These chains see the first packet of a connection alone: what is established goes on whatever changes here.
     let by = |scope: Scope| {
-        vec![Step::Destination(r0), Step::Protocol(second), Step::Port(third), Step::GotoBy(scope.frontends(), r0)]
+        vec![Step::Destination(r0), Step::Protocol(second), Step::Port(third), Step::GotoBy(scope.frontends())]
     };
     let from_pods = vec![Step::FromInterfaces(links.pod_prefix.clone())];
     for (chain, hook, is_inside) in [("prerouting", Hook::Prerouting, from_pods), ("output", Hook::Output, Vec::new())]
@@ -354,7 +353,7 @@ fn frame(family: Family, links: &Links, batch: &mut Batch) {
         batch.add_rule(chain, &[is_inside, by(Scope::Inside)].concat());
         batch.add_rule(chain, &by(Scope::All));
         for set in [ADDRESSES, POOLED] {
-            batch.add_rule(chain, &[Step::Destination(r0), Step::In(set, r0), Step::Goto(REFUSE)]);
+            batch.add_rule(chain, &[Step::Destination(r0), Step::In(set), Step::Goto(REFUSE.to_owned())]);
         }
     }
 }
@@ -364,28 +363,28 @@ fn return_path(family: Family, links: &Links, batch: &mut Batch) {
     let width = family.registers();
     let [r0, second, third] = [0, width, width + 1].map(Register);
     let original = [Step::OriginalDestination(r0), Step::Protocol(second), Step::OriginalPort(third)];
-    let to_frontend = |set| [original.as_slice(), &[Step::In(set, r0)]].concat();
-    let to_cluster_ip = [Step::OriginalDestination(r0), Step::In(ADDRESSES, r0)];
+    let to_frontend = |set| [original.as_slice(), &[Step::In(set)]].concat();
+    let to_cluster_ip = [Step::OriginalDestination(r0), Step::In(ADDRESSES)];
     let translated =
-        |condition: &[Step], action: &[Step]| -> Vec<Step> { [&[Step::Translated(r0)], condition, action].concat() };
+        |condition: &[Step], action: &[Step]| -> Vec<Step> { [&[Step::Translated], condition, action].concat() };
 
     // This chain sees only the first packet of a connection.
     batch.add_base_chain("postrouting", Hook::Postrouting);
     for condition in [
         to_frontend(MASQUERADE).as_slice(),
-        &[Step::Source(r0), Step::Destination(second), Step::In(HAIRPIN, r0)],
-        &[Step::Destination(r0), Step::In(OUTSIDE, r0)],
+        &[Step::Source(r0), Step::Destination(second), Step::In(HAIRPIN)],
+        &[Step::Destination(r0), Step::In(OUTSIDE)],
     ] {
         batch.add_rule("postrouting", &translated(condition, &[Step::Masquerade]));
     }
     batch.add_rule("postrouting", &[Step::ToInterface("lo".to_owned()), Step::Accept]);
     // The node's source address is chosen before the endpoint is, and may be that of a link which the endpoint does not reach.
     for condition in [to_cluster_ip.as_slice(), &to_frontend(LOCAL_POLICY)] {
-        batch.add_rule("postrouting", &translated(condition, &[Step::FromThisHost(r0), Step::Masquerade]));
+        batch.add_rule("postrouting", &translated(condition, &[Step::FromThisHost, Step::Masquerade]));
     }
 
     // From outside to another node's pod, a packet passes no interface by which iptables could tell that it is ours.
-    let mark = [Step::Mark(SERVICE_MARK, r0)];
+    let mark = [Step::Mark(SERVICE_MARK)];
     batch.add_base_chain("forward", Hook::Forward);
     batch.add_rule("forward", &translated(&to_frontend(MASQUERADE), &mark));
     batch.add_rule("forward", &[Step::ToInterfaces(links.pod_prefix.clone()), Step::Accept]);

@@ -38,7 +38,7 @@ impl Rules {
         // Only a pod's own address has a route over its link. `rp_filter` cannot do this: a host-wide loose mode overrides it.
         let from_pod = Step::FromInterfaces(link_prefix.to_owned());
         batch.add_base_chain("from-pods", Hook::Raw);
-        batch.add_rule("from-pods", &[from_pod.clone(), Step::Spoofed(R0), Step::Drop]);
+        batch.add_rule("from-pods", &[from_pod.clone(), Step::Spoofed, Step::Drop]);
         match family {
             // Links with `route_localnet` would otherwise lead a pod to what listens on the node's loopback interface.
             Family::V4 => batch.add_rule("from-pods", &[from_pod, Step::Destination(R0), loopback(family), Step::Drop]),
@@ -108,18 +108,14 @@ impl Rules {
             batch.add_rule(chain, &[&[Step::Vxlan(vxlan::PORT, vxlan::VNI)], steps].concat());
         };
         // No Service or host port can capture what is not tracked.
-        rule("from-pods", None, &[Step::Source(R0), Step::In(NODES, R0), Step::ToThisHost(R0), Step::Untrack]);
-        rule("to-nodes", Some(Hook::RawOutput), &[Step::Destination(R0), Step::In(NODES, R0), Step::Untrack]);
+        rule("from-pods", None, &[Step::Source(R0), Step::In(NODES), Step::ToThisHost, Step::Untrack]);
+        rule("to-nodes", Some(Hook::RawOutput), &[Step::Destination(R0), Step::In(NODES), Step::Untrack]);
         // The mark is for the exception from iptables' INPUT policy.
-        rule(
-            "input",
-            Some(Hook::Input),
-            &[Step::Source(R0), Step::In(NODES, R0), Step::Mark(SERVICE_MARK, R0), Step::Accept],
-        );
+        rule("input", Some(Hook::Input), &[Step::Source(R0), Step::In(NODES), Step::Mark(SERVICE_MARK), Step::Accept]);
         rule("input", None, &[Step::Drop]);
         // Masquerading would give a forwarded packet this node's address.
         rule("forward", None, &[Step::FromInterfaces(link_prefix.to_owned()), Step::Drop]);
-        rule("forward", None, &[Step::Translated(R0), Step::Drop]);
+        rule("forward", None, &[Step::Translated, Step::Drop]);
     }
 
     /// The response to a source outside the pod CIDR would not come back through the tunnel. A program that binds to the node's
@@ -165,22 +161,17 @@ impl Rules {
         for chain in ["prerouting", "output"] {
             for (map, key) in [(ONE_ADDRESS, R0), (ANY_ADDRESS, second)] {
                 // Whatever `hostIP` says, a pod gets no traffic that is meant for another host.
-                let listener = [Step::ToThisHost(R0), Step::Destination(R0), Step::Protocol(second), Step::Port(port)];
+                let listener = [Step::ToThisHost, Step::Destination(R0), Step::Protocol(second), Step::Port(port)];
                 let translate = [Step::Find(map.to_owned(), key, target), Step::Translate(target, target_port)];
                 batch.add_rule(chain, &[listener.as_slice(), &translate].concat());
             }
         }
         // A pod would keep its response to its own address, or to a loopback address, to itself.
-        let itself = [Step::Source(R0), Step::Destination(second), Step::In(HAIRPIN, R0)];
-        let from_loopback = [
-            Step::Source(R0),
-            loopback(family),
-            Step::Destination(R0),
-            Step::Destination(second),
-            Step::In(HAIRPIN, R0),
-        ];
+        let itself = [Step::Source(R0), Step::Destination(second), Step::In(HAIRPIN)];
+        let from_loopback =
+            [Step::Source(R0), loopback(family), Step::Destination(R0), Step::Destination(second), Step::In(HAIRPIN)];
         for condition in [itself.as_slice(), &from_loopback] {
-            batch.add_rule("postrouting", &[&[Step::Translated(R0)], condition, &[Step::Masquerade]].concat());
+            batch.add_rule("postrouting", &[&[Step::Translated], condition, &[Step::Masquerade]].concat());
         }
     }
 }
@@ -189,18 +180,18 @@ impl Rules {
 /// tell the other nodes that this one is alive.
 fn mark_probes(family: Family, batch: &mut Batch, prefix: u8) {
     let source = [Step::IsProtocol(icmp(family)), Step::Source(R0)];
-    batch.add_rule("probes", &[&source[..], &is_pod(prefix), &[Step::Mark(SERVICE_MARK, R0)]].concat());
+    batch.add_rule("probes", &[&source[..], &is_pod(prefix), &[Step::Mark(SERVICE_MARK)]].concat());
 }
 
 /// Tests whether the address in the first register is in a pod CIDR with this prefix length.
 fn is_pod(prefix: u8) -> [Step; 2] {
-    [Step::Network(R0, prefix), Step::InSet(members::pod_cidrs(prefix), R0)]
+    [Step::Network(prefix), Step::InSet(members::pod_cidrs(prefix))]
 }
 
 /// For each of the ranges that is of this family, the test of the address in the first register.
 pub(super) fn within<'a>(family: Family, ranges: impl IntoIterator<Item = &'a Cidr>) -> impl Iterator<Item = Step> {
     let alike = ranges.into_iter().filter(move |cidr| Family::of(cidr.network()) == family);
-    alike.map(|cidr| Step::Within(R0, cidr.network(), cidr.prefix()))
+    alike.map(|cidr| Step::Within(cidr.network(), cidr.prefix()))
 }
 
 /// The protocol number of ICMP or ICMPv6.
@@ -213,14 +204,14 @@ pub(super) fn icmp(family: Family) -> u8 {
 
 fn loopback(family: Family) -> Step {
     match family {
-        Family::V4 => Step::Within(R0, Ipv4Addr::new(127, 0, 0, 0).into(), 8),
-        Family::V6 => Step::Within(R0, Ipv6Addr::LOCALHOST.into(), 128),
+        Family::V4 => Step::Within(Ipv4Addr::new(127, 0, 0, 0).into(), 8),
+        Family::V6 => Step::Within(Ipv6Addr::LOCALHOST.into(), 128),
     }
 }
 
 fn multicast(family: Family) -> Step {
     match family {
-        Family::V4 => Step::Within(R0, Ipv4Addr::new(224, 0, 0, 0).into(), 4),
-        Family::V6 => Step::Within(R0, Ipv6Addr::new(0xff00, 0, 0, 0, 0, 0, 0, 0).into(), 8),
+        Family::V4 => Step::Within(Ipv4Addr::new(224, 0, 0, 0).into(), 4),
+        Family::V6 => Step::Within(Ipv6Addr::new(0xff00, 0, 0, 0, 0, 0, 0, 0).into(), 8),
     }
 }

@@ -43,12 +43,12 @@ fn to_device() -> Step {
 }
 
 fn source_in((first, prefix): (Ipv4Addr, u8)) -> [Step; 2] {
-    [Step::Source(R0), Step::Within(R0, first.into(), prefix)]
+    [Step::Source(R0), Step::Within(first.into(), prefix)]
 }
 
 /// The marks are for the exceptions from iptables' policies.
 fn accept(batch: &mut Batch, family: Family, port: u16) {
-    let pass = [Step::Mark(SERVICE_MARK, R0), Step::Accept];
+    let pass = [Step::Mark(SERVICE_MARK), Step::Accept];
     let [direct, relayed] = [port, port + 2].map(|first| [Step::IsProtocol(UDP), Step::Ports(first, first + 1)]);
     batch.add_base_chain("wireguard-input", Hook::Input);
     batch.add_base_chain("wireguard-forward", Hook::Forward);
@@ -76,7 +76,7 @@ fn translate(batch: &mut Batch, family: Family, ranges: &Ranges) {
     batch.add_rule(chain, &[to_device(), Step::Marked(SERVICE_MARK), Step::TranslateSource(end)]);
     for range in within(family, own) {
         // Another node drops a pod's address on its own link, even if its network is to see pod addresses.
-        let to_node = [Step::Destination(R0), Step::In(ROUTED_NODES, R0), Step::Masquerade];
+        let to_node = [Step::Destination(R0), Step::In(ROUTED_NODES), Step::Masquerade];
         batch.add_rule(chain, &[[Step::Source(R0), range.clone()].as_slice(), &to_node].concat());
         batch.add_rule(chain, &[Step::Source(R0), range, Step::Accept]);
     }
@@ -95,7 +95,7 @@ fn keep_in_tunnel(batch: &mut Batch, family: Family, ranges: &BTreeSet<Cidr>) {
     let chain = "tunnel-only";
     batch.add_base_chain(chain, Hook::Leaving);
     batch.add_rule(chain, &[to_device(), Step::Accept]);
-    batch.add_rule(chain, &[Step::Destination(R0), Step::In(TUNNEL_ONLY, R0), Step::Count, Step::Drop]);
+    batch.add_rule(chain, &[Step::Destination(R0), Step::In(TUNNEL_ONLY), Step::Count, Step::Drop]);
 }
 
 /// Pod addresses pass only WireGuard, the pods' links and the loopback interface. Incoming packets are seen before their destination
@@ -110,16 +110,16 @@ fn guard(batch: &mut Batch, family: Family, routed: &[Cidr], link_prefix: &str) 
     }
     batch.add_rule(incoming, &[Step::FromInterface("lo".to_owned()), Step::Accept]);
     batch.add_rule(outgoing, &[Step::ToInterface("lo".to_owned()), Step::Accept]);
-    batch.add_rule(incoming, &[Step::Source(R0), Step::In(PODS, R0), Step::Count, Step::Drop]);
+    batch.add_rule(incoming, &[Step::Source(R0), Step::In(PODS), Step::Count, Step::Drop]);
     for range in within(family, routed) {
         batch.add_rule(incoming, &[Step::Source(R0), range, Step::Accept]);
     }
     for chain in [incoming, outgoing] {
-        batch.add_rule(chain, &[Step::Destination(R0), Step::In(PODS, R0), Step::Count, Step::Drop]);
+        batch.add_rule(chain, &[Step::Destination(R0), Step::In(PODS), Step::Count, Step::Drop]);
     }
     // A pod's end of a connection from before encryption still sends to the other node's address, which is outside the tunnel.
-    let drop_pods = [Step::Source(R0), Step::In(PODS, R0), Step::Count, Step::Drop];
-    batch.add_rule(outgoing, &[[Step::Destination(R0), Step::In(ROUTED_NODES, R0)].as_slice(), &drop_pods].concat());
+    let drop_pods = [Step::Source(R0), Step::In(PODS), Step::Count, Step::Drop];
+    batch.add_rule(outgoing, &[[Step::Destination(R0), Step::In(ROUTED_NODES)].as_slice(), &drop_pods].concat());
     for range in within(family, routed) {
         batch.add_rule(outgoing, &[Step::Destination(R0), range, Step::Accept]);
     }

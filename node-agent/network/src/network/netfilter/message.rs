@@ -47,6 +47,11 @@ impl Message {
         self.put(kind, &value.to_be_bytes());
     }
 
+    /// Adds several numbers, each given as its kind and value.
+    pub(super) fn numbers(&mut self, attributes: &[(u16, u32)]) {
+        attributes.iter().for_each(|(kind, value)| self.number(*kind, *value));
+    }
+
     /// A text, which ends with a zero.
     pub(super) fn text(&mut self, kind: u16, value: &str) {
         self.within(kind, |message| {

@@ -36,6 +36,9 @@ const RANDOM_PORT: u32 = 0x10;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Register(pub(crate) u8);
 
+/// The register that a step compares, or uses as scratch space, unless it names another.
+const FIRST: Register = Register(0);
+
 impl Register {
     /// `NFT_REG32_00` and those that follow.
     fn number(self) -> u32 {
@@ -58,24 +61,22 @@ pub(crate) enum Step {
     OriginalDestination(Register),
     /// Loads the port the connection was made to.
     OriginalPort(Register),
-    /// Holds when the connection's destination was translated; uses the register.
-    Translated(Register),
-    /// Holds when the register has this value.
-    Equal(Register, [u8; 4]),
+    /// Holds when the connection's destination was translated; uses the first register.
+    Translated,
+    /// Holds when the first register has this value.
+    Equal([u8; 4]),
     /// Loads a random number below another.
     Random(u32, Register),
-    /// Holds when the set has the key.
-    In(&'static str, Register),
+    /// Holds when the set has the key that begins in the first register.
+    In(&'static str),
     /// Loads the value of the key.
     Find(String, Register, Register),
     /// Loads the value of the key, a number, so that it can be part of another key; uses the last register.
     FindPart(String, Register, Register, Register),
-    /// Goes where the map says.
-    GotoBy(&'static str, Register),
+    /// Goes to the chain that the map has for the key that begins in the first register.
+    GotoBy(&'static str),
     /// Goes to a chain.
-    Goto(&'static str),
-    /// Goes to a chain whose name is computed.
-    GotoChain(String),
+    Goto(String),
     /// Forgets the key's value (key, value).
     Forget(&'static str, Register, Register),
     /// Keeps the value by the key for some milliseconds from now on (key, value).
@@ -88,10 +89,10 @@ pub(crate) enum Step {
     Reset,
     /// Answers that nobody listens, as IP does.
     Unreachable,
-    /// Holds when the address in the register is in the network with this prefix length; changes the register.
-    Within(Register, IpAddr, u8),
-    /// Keeps only so many leading bits of the address in the register.
-    Network(Register, u8),
+    /// Holds when the address in the first register is in the network with this prefix length; changes the register.
+    Within(IpAddr, u8),
+    /// Keeps only so many leading bits of the address in the first register.
+    Network(u8),
     /// Holds when the packet came in by an interface whose name begins so; uses the first four registers.
     FromInterfaces(String),
     /// The opposite of [`Self::FromInterfaces`]. It also holds for this host's own packets.
@@ -102,16 +103,16 @@ pub(crate) enum Step {
     ToInterface(String),
     /// Holds for a VXLAN packet to this port with this network identifier; uses the first register.
     Vxlan(u16, u32),
-    /// Holds when no route leads to the packet's source by the interface that it came in by; uses the register.
-    Spoofed(Register),
-    /// Holds when the destination is an address of this host; uses the register.
-    ToThisHost(Register),
-    /// Holds when the source is an address of this host; uses the register.
-    FromThisHost(Register),
-    /// Holds when the packet is part of an established connection, or related to one; uses the register.
-    Established(Register),
-    /// Sets these bits in the packet's mark; uses the register.
-    Mark(u32, Register),
+    /// Holds when no route leads to the packet's source by the interface that it came in by; uses the first register.
+    Spoofed,
+    /// Holds when the destination is an address of this host; uses the first register.
+    ToThisHost,
+    /// Holds when the source is an address of this host; uses the first register.
+    FromThisHost,
+    /// Holds when the packet is part of an established connection, or related to one; uses the first register.
+    Established,
+    /// Sets these bits in the packet's mark; uses the first register.
+    Mark(u32),
     /// Exempts the packet from connection tracking, and so from NAT.
     Untrack,
     /// Ends this chain; chains of other tables still see the packet.
@@ -121,7 +122,7 @@ pub(crate) enum Step {
     /// Holds for packets of this IP version; uses the first register.
     Version(Family),
     /// As [`Self::In`], for a set whose name is computed.
-    InSet(String, Register),
+    InSet(String),
     /// Loads the name of the interface that the packet came in by, into four registers.
     InputName(Register),
     /// Loads the name of the interface that the packet leaves by, into four registers.
@@ -157,45 +158,47 @@ impl Step {
             Self::Protocol(to) => meta(message, 16, *to),
             Self::OriginalDestination(to) => connection(message, either(20, 22), true, *to),
             Self::OriginalPort(to) => connection(message, 12, true, *to),
-            Self::Translated(by) => connection_has(message, 2, DESTINATION_NAT, *by),
-            Self::Equal(register, value) => compare(message, *register, EQUAL, value),
-            Self::Random(below, to) => random(message, *below, *to),
-            Self::In(set, key) => lookup(message, set, *key, None),
-            Self::InSet(set, key) => lookup(message, set, *key, None),
+            Self::Translated => connection_has(message, 2, DESTINATION_NAT),
+            Self::Equal(value) => compare(message, EQUAL, value),
+            Self::Random(below, to) => numeric(message, "numgen", &[(1, to.number()), (2, *below), (3, 1)]),
+            Self::In(set) => lookup(message, set, FIRST, None),
+            Self::InSet(set) => lookup(message, set, FIRST, None),
             Self::Find(map, key, to) => lookup(message, map, *key, Some(to.number())),
             Self::FindPart(map, key, to, spare) => find_part(message, map, *key, *to, *spare),
-            Self::GotoBy(map, key) => lookup(message, map, *key, Some(0)),
+            Self::GotoBy(map) => lookup(message, map, FIRST, Some(0)),
             Self::Goto(chain) => enter(message, GOTO, chain),
-            Self::GotoChain(chain) => enter(message, GOTO, chain),
             Self::Jump(chain) => enter(message, JUMP, chain),
             Self::Forget(map, key, value) => learn(message, map, 2, *key, *value, None),
             Self::Keep(map, key, value, milliseconds) => learn(message, map, 1, *key, *value, Some(*milliseconds)),
             Self::Translate(address, port) => translate(message, family, *address, *port),
-            Self::Masquerade => expression(message, "masq", |message| message.number(1, RANDOM_PORT)),
+            Self::Masquerade => numeric(message, "masq", &[(1, RANDOM_PORT)]),
             Self::Reset => reject(message, 1, 0),
             // The code for "port unreachable".
             Self::Unreachable => reject(message, 0, if family == Family::V4 { 3 } else { 4 }),
-            Self::Within(register, network, prefix) => within(message, *register, *network, *prefix),
-            Self::Network(register, prefix) => keep_prefix(message, *register, family, *prefix),
+            Self::Within(network, prefix) => {
+                keep_prefix(message, Family::of(*network), *prefix);
+                compare(message, EQUAL, &octets(*network));
+            }
+            Self::Network(prefix) => keep_prefix(message, family, *prefix),
             Self::FromInterfaces(prefix) => meta_is(message, INPUT_NAME, prefix.as_bytes()),
             Self::NotFromInterfaces(prefix) => {
-                meta(message, INPUT_NAME, Register(0));
-                compare(message, Register(0), UNEQUAL, prefix.as_bytes());
+                meta(message, INPUT_NAME, FIRST);
+                compare(message, UNEQUAL, prefix.as_bytes());
             }
             Self::FromInterface(name) => meta_is(message, INPUT_NAME, format!("{name:\0<16}").as_bytes()),
             Self::ToInterface(name) => meta_is(message, OUTPUT_NAME, format!("{name:\0<16}").as_bytes()),
             Self::Vxlan(port, identifier) => vxlan(message, *port, *identifier),
             // The output interface (1) for the source address (1) and the input interface (8); 0 without a route.
-            Self::Spoofed(by) => route(message, 1, 1 | 8, *by, 0),
+            Self::Spoofed => route(message, 1, 1 | 8, 0),
             // The type (3) of the destination address (2) or the source address (1) is `RTN_LOCAL`.
-            Self::ToThisHost(by) => route(message, 3, 2, *by, 2),
-            Self::FromThisHost(by) => route(message, 3, 1, *by, 2),
+            Self::ToThisHost => route(message, 3, 2, 2),
+            Self::FromThisHost => route(message, 3, 1, 2),
             // The state (0) is established (2) or related (4).
-            Self::Established(by) => connection_has(message, 0, 2 | 4, *by),
-            Self::Mark(bits, by) => {
-                meta(message, MARK, *by);
-                bitwise(message, *by, &(!bits).to_ne_bytes(), &bits.to_ne_bytes());
-                set_mark(message, *by);
+            Self::Established => connection_has(message, 0, 2 | 4),
+            Self::Mark(bits) => {
+                meta(message, MARK, FIRST);
+                bitwise(message, &(!bits).to_ne_bytes(), &bits.to_ne_bytes());
+                set_mark(message, FIRST);
             }
             Self::Untrack => expression(message, "notrack", |_| {}),
             Self::Accept => decide(message, ACCEPT),
@@ -225,22 +228,19 @@ fn expression(message: &mut Message, name: &str, fill: impl FnOnce(&mut Message)
     });
 }
 
+/// An expression whose attributes are all numbers.
+fn numeric(message: &mut Message, name: &str, attributes: &[(u16, u32)]) {
+    expression(message, name, |message| message.numbers(attributes));
+}
+
 /// Bytes of the packet, from the header of the network (1) or of the transport (2).
 fn payload(message: &mut Message, base: u32, offset: u32, length: u32, to: Register) {
-    expression(message, "payload", |message| {
-        message.number(1, to.number());
-        message.number(2, base);
-        message.number(3, offset);
-        message.number(4, length);
-    });
+    numeric(message, "payload", &[(1, to.number()), (2, base), (3, offset), (4, length)]);
 }
 
 /// Something the kernel knows of the packet.
 fn meta(message: &mut Message, key: u32, to: Register) {
-    expression(message, "meta", |message| {
-        message.number(1, to.number());
-        message.number(2, key);
-    });
+    numeric(message, "meta", &[(1, to.number()), (2, key)]);
 }
 
 /// Something of the connection, in its original direction where it has two.
@@ -255,26 +255,26 @@ fn connection(message: &mut Message, key: u32, directed: bool, to: Register) {
 }
 
 /// Holds when a property of the connection has one of these bits.
-fn connection_has(message: &mut Message, key: u32, bits: u32, by: Register) {
-    connection(message, key, false, by);
-    bitwise(message, by, &bits.to_ne_bytes(), &[0; 4]);
-    compare(message, by, UNEQUAL, &[0; 4]);
+fn connection_has(message: &mut Message, key: u32, bits: u32) {
+    connection(message, key, false, FIRST);
+    bitwise(message, &bits.to_ne_bytes(), &[0; 4]);
+    compare(message, UNEQUAL, &[0; 4]);
 }
 
-/// `register = (register & mask) ^ xor`.
-fn bitwise(message: &mut Message, register: Register, mask: &[u8], xor: &[u8]) {
+/// `first = (first & mask) ^ xor`, in the first register.
+fn bitwise(message: &mut Message, mask: &[u8], xor: &[u8]) {
     expression(message, "bitwise", |message| {
-        message.number(1, register.number());
-        message.number(2, register.number());
+        message.number(1, FIRST.number());
+        message.number(2, FIRST.number());
         message.number(3, u32::try_from(mask.len()).expect("a mask is no longer than an address"));
         message.nested(4, |message| message.put(1, mask));
         message.nested(5, |message| message.put(1, xor));
     });
 }
 
-fn compare(message: &mut Message, register: Register, operation: u32, value: &[u8]) {
+fn compare(message: &mut Message, operation: u32, value: &[u8]) {
     expression(message, "cmp", |message| {
-        message.number(1, register.number());
+        message.number(1, FIRST.number());
         message.number(2, operation);
         message.nested(3, |message| message.put(1, value));
     });
@@ -282,86 +282,59 @@ fn compare(message: &mut Message, register: Register, operation: u32, value: &[u
 
 /// Holds when a property of the packet begins with these bytes.
 fn meta_is(message: &mut Message, key: u32, value: &[u8]) {
-    meta(message, key, Register(0));
-    compare(message, Register(0), EQUAL, value);
+    meta(message, key, FIRST);
+    compare(message, EQUAL, value);
 }
 
 /// Holds when a field of the transport header is in a range, both ends included.
 fn transport_between(message: &mut Message, offset: u32, first: &[u8], last: &[u8]) {
-    let by = Register(0);
-    payload(message, 2, offset, u32::try_from(first.len()).expect("a field is short"), by);
+    payload(message, 2, offset, u32::try_from(first.len()).expect("a field is short"), FIRST);
     if first == last {
-        compare(message, by, EQUAL, first);
+        compare(message, EQUAL, first);
     } else {
-        compare(message, by, AT_LEAST, first);
-        compare(message, by, AT_MOST, last);
+        compare(message, AT_LEAST, first);
+        compare(message, AT_MOST, last);
     }
 }
 
-fn within(message: &mut Message, register: Register, network: IpAddr, prefix: u8) {
-    keep_prefix(message, register, Family::of(network), prefix);
-    compare(message, register, EQUAL, &octets(network));
-}
-
-fn keep_prefix(message: &mut Message, register: Register, family: Family, prefix: u8) {
+fn keep_prefix(message: &mut Message, family: Family, prefix: u8) {
     let length = 4 * usize::from(family.registers());
     let mask = (!u128::MAX.checked_shr(u32::from(prefix)).unwrap_or(0)).to_be_bytes();
-    bitwise(message, register, &mask[..length], &[0; 16][..length]);
-}
-
-fn random(message: &mut Message, below: u32, to: Register) {
-    expression(message, "numgen", |message| {
-        message.number(1, to.number());
-        message.number(2, below);
-        message.number(3, 1);
-    });
+    bitwise(message, &mask[..length], &[0; 16][..length]);
 }
 
 fn translate(message: &mut Message, family: Family, address: Register, port: Register) {
-    expression(message, "nat", |message| {
-        message.number(1, 1);
-        message.number(2, u32::from(family_number(family)));
-        message.number(3, address.number());
-        message.number(5, port.number());
-    });
+    let family = family_number(family).into();
+    numeric(message, "nat", &[(1, 1), (2, family), (3, address.number()), (5, port.number())]);
 }
 
 fn translate_source(message: &mut Message, address: IpAddr) {
-    let by = Register(0).number();
     expression(message, "immediate", |message| {
-        message.number(1, by);
+        message.number(1, FIRST.number());
         message.nested(2, |message| message.put(1, &octets(address)));
     });
-    expression(message, "nat", |message| {
-        message.number(1, 0);
-        message.number(2, u32::from(family_number(Family::of(address))));
-        message.number(3, by);
-        message.number(7, RANDOM_PORT);
-    });
+    let family = family_number(Family::of(address)).into();
+    numeric(message, "nat", &[(1, 0), (2, family), (3, FIRST.number()), (7, RANDOM_PORT)]);
 }
 
 fn marked(message: &mut Message, bits: u32) {
-    meta(message, MARK, Register(0));
-    bitwise(message, Register(0), &bits.to_ne_bytes(), &[0; 4]);
-    compare(message, Register(0), UNEQUAL, &[0; 4]);
+    meta(message, MARK, FIRST);
+    bitwise(message, &bits.to_ne_bytes(), &[0; 4]);
+    compare(message, UNEQUAL, &[0; 4]);
 }
 
 /// `tcp flags syn tcp option maxseg size set rt mtu`. The kernel never raises the value.
 fn clamp_segment_size(message: &mut Message) {
-    let by = Register(0);
-    let numbers = |message: &mut Message, all: &[(u16, u32)]| all.iter().for_each(|it| message.number(it.0, it.1));
     meta_is(message, 16, &[TCP]);
-    payload(message, 2, 13, 1, by);
-    bitwise(message, by, &[2], &[0]);
-    compare(message, by, UNEQUAL, &[0]);
+    payload(message, 2, 13, 1, FIRST);
+    bitwise(message, &[2], &[0]);
+    compare(message, UNEQUAL, &[0]);
     // The route's segment size (3), in the network's byte order (1), into the two bytes at offset 2 of TCP's (1) option 2.
-    expression(message, "rt", |message| numbers(message, &[(1, by.number()), (2, 3)]));
-    expression(message, "byteorder", |message| {
-        numbers(message, &[(1, by.number()), (2, by.number()), (3, 1), (4, 2), (5, 2)]);
-    });
+    numeric(message, "rt", &[(1, FIRST.number()), (2, 3)]);
+    numeric(message, "byteorder", &[(1, FIRST.number()), (2, FIRST.number()), (3, 1), (4, 2), (5, 2)]);
     expression(message, "exthdr", |message| {
         message.put(2, &[2]);
-        numbers(message, &[(3, 2), (4, 2), (6, 1), (7, by.number())]);
+        message.numbers(&[(3, 2), (4, 2), (6, 1), (7, FIRST.number())]);
     });
 }
 
@@ -375,29 +348,21 @@ fn enter(message: &mut Message, code: i32, chain: &str) {
 
 /// The identifier is the 24 bits that follow the UDP header and VXLAN's flags.
 fn vxlan(message: &mut Message, port: u16, identifier: u32) {
-    let by = Register(0);
     meta_is(message, 16, &[UDP]);
-    payload(message, 2, 2, 2, by);
-    compare(message, by, EQUAL, &port.to_be_bytes());
-    payload(message, 2, 12, 3, by);
-    compare(message, by, EQUAL, &identifier.to_be_bytes()[1..]);
+    payload(message, 2, 2, 2, FIRST);
+    compare(message, EQUAL, &port.to_be_bytes());
+    payload(message, 2, 12, 3, FIRST);
+    compare(message, EQUAL, &identifier.to_be_bytes()[1..]);
 }
 
 /// Holds when a lookup in the routing table has the expected result.
-fn route(message: &mut Message, result: u32, flags: u32, by: Register, expected: u32) {
-    expression(message, "fib", |message| {
-        message.number(1, by.number());
-        message.number(2, result);
-        message.number(3, flags);
-    });
-    compare(message, by, EQUAL, &expected.to_ne_bytes());
+fn route(message: &mut Message, result: u32, flags: u32, expected: u32) {
+    numeric(message, "fib", &[(1, FIRST.number()), (2, result), (3, flags)]);
+    compare(message, EQUAL, &expected.to_ne_bytes());
 }
 
 fn set_mark(message: &mut Message, from: Register) {
-    expression(message, "meta", |message| {
-        message.number(2, MARK);
-        message.number(3, from.number());
-    });
+    numeric(message, "meta", &[(2, MARK), (3, from.number())]);
 }
 
 fn decide(message: &mut Message, code: u32) {
@@ -431,9 +396,7 @@ fn find_part(message: &mut Message, map: &str, key: Register, to: Register, spar
 fn learn(message: &mut Message, map: &str, operation: u32, key: Register, value: Register, timeout: Option<u64>) {
     expression(message, "dynset", |message| {
         message.text(1, map);
-        message.number(3, operation);
-        message.number(4, key.number());
-        message.number(5, value.number());
+        message.numbers(&[(3, operation), (4, key.number()), (5, value.number())]);
         if let Some(milliseconds) = timeout {
             message.put(6, &milliseconds.to_be_bytes());
         }
