@@ -465,7 +465,7 @@ impl PodNetwork {
     }
 }
 
-fn ipv4(address: IpAddr) -> Option<std::net::Ipv4Addr> {
+pub(crate) fn ipv4(address: IpAddr) -> Option<std::net::Ipv4Addr> {
     match address {
         IpAddr::V4(address) => Some(address),
         IpAddr::V6(_) => None,

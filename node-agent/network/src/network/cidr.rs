@@ -1,8 +1,11 @@
 //! A range of the pod network: an [`apimachinery::cidr::Cidr`] that has no host bit set.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
+
+use super::netfilter::Family;
 
 /// A network address and prefix length; host bits are always zero.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,6 +27,10 @@ impl Cidr {
     /// The first address of the range.
     pub fn network(&self) -> IpAddr {
         self.0.address()
+    }
+
+    pub(crate) fn family(&self) -> Family {
+        Family::of(self.network())
     }
 
     /// The prefix length in bits.
@@ -61,14 +68,14 @@ pub(crate) fn stays_on_link(address: IpAddr) -> bool {
     }
 }
 
-/// The first and last address of each run of ranges that overlap or touch. The ranges are of one family, and in order.
-pub(crate) fn spans<'a>(ranges: impl Iterator<Item = &'a Cidr>) -> Vec<(IpAddr, IpAddr)> {
+/// The first and last address of each run of ranges that overlap or touch. Ranges of the other family are left out.
+pub(crate) fn spans(ranges: &BTreeSet<Cidr>, family: Family) -> Vec<(IpAddr, IpAddr)> {
     let bits = |address: IpAddr| match address {
         IpAddr::V4(address) => u128::from(address.to_bits()),
         IpAddr::V6(address) => address.to_bits(),
     };
     let mut spans: Vec<(IpAddr, IpAddr)> = Vec::new();
-    for range in ranges {
+    for range in ranges.iter().filter(|range| range.family() == family) {
         let (first, last) = (range.network(), range.0.nth(range.0.size() - 1).unwrap_or(range.network()));
         match spans.last_mut() {
             Some(span) if bits(first) <= bits(span.1).saturating_add(1) => span.1 = span.1.max(last),

@@ -56,7 +56,7 @@ pub(super) struct Ranges {
 
 impl Ranges {
     fn has(&self, family: Family) -> bool {
-        self.own.iter().any(|cidr| Family::of(cidr.network()) == family)
+        self.own.iter().any(|cidr| cidr.family() == family)
     }
 
     /// Whether the table of this family has more than the checks of pods' source addresses.

@@ -299,7 +299,7 @@ impl PodNetwork {
     /// WireGuard's peers accept only this node's pod CIDRs as a source, and a flow keeps the source that it began with. So the other
     /// flows to the ranges that have `moved` there begin again: UDP goes on, and TCP is reset instead of hanging.
     async fn delete_refused_flows(&self, own: Vec<Cidr>, moved: Vec<Cidr>) {
-        let families: BTreeSet<Family> = moved.iter().map(|cidr| Family::of(cidr.network())).collect();
+        let families: BTreeSet<Family> = moved.iter().map(Cidr::family).collect();
         if families.is_empty() {
             return;
         }

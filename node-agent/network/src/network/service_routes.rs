@@ -68,7 +68,7 @@ impl PodNetwork {
         send_if_changed(&self.lacks_default_route, is_needed);
         table.remove_needless_service_routes(&self.host).await?;
         let ranges = self.service_ranges.lock().clone();
-        let is_used = |range: &Cidr| own.iter().any(|own| own.network().is_ipv4() == range.network().is_ipv4());
+        let is_used = |range: &Cidr| own.iter().any(|own| own.family() == range.family());
         for range in
             ranges.into_iter().filter(|range| is_used(range) && lacks_default(range) && !table.has_service_route(range))
         {

@@ -62,7 +62,7 @@ impl PodNetwork {
         let own = source_range(own);
         let target = |peer: &Peer| {
             let end = peer.cidr.network();
-            own.filter(|own| own.network().is_ipv4() == end.is_ipv4())?;
+            own.filter(|own| own.family() == peer.cidr.family())?;
             let has_vxlan = self.routing != PodRouting::Direct && end.is_ipv4();
             let (has_route, is_direct) = (peer.refused.is_none(), peer.path == Path::Direct);
             Some(Target {

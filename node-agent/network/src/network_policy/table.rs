@@ -110,16 +110,16 @@ impl Table {
             }
             if let Some(old) = self.subjects.remove(uid) {
                 let key = old.key();
-                batch.delete_elements(HAIRPIN, &[key.repeat(2).as_slice()]);
+                batch.delete_elements(HAIRPIN, &[key.repeat(2)]);
                 for (map, chain) in ISOLATED.into_iter().zip(old.chains) {
                     let Some(chain) = chain else { continue };
-                    batch.delete_elements(map, &[key.as_slice()]);
+                    batch.delete_elements(map, &[&key]);
                     unused.push(chain);
                 }
             }
             let Some(new) = new else { continue };
             let key = new.key();
-            batch.add_elements(HAIRPIN, &[(key.repeat(2).as_slice(), &Value::None)]);
+            batch.add_keys(HAIRPIN, &[key.repeat(2)]);
             for (map, chain) in ISOLATED.into_iter().zip(&new.chains) {
                 let Some(chain) = chain else { continue };
                 self.acquire(chain, batch);
@@ -256,9 +256,9 @@ impl FilledSet {
             return;
         }
         for family in Family::BOTH {
-            let (name, added, removed) = (self.set.name_for(family), keys(&added, family), keys(&removed, family));
-            batch.add_elements(&name, &added.iter().map(|key| (key.as_slice(), &Value::None)).collect::<Vec<_>>());
-            batch.delete_elements(&name, &removed.iter().map(Vec::as_slice).collect::<Vec<_>>());
+            let name = self.set.name_for(family);
+            batch.add_keys(&name, &keys(&added, family));
+            batch.delete_elements(&name, &keys(&removed, family));
         }
     }
 }

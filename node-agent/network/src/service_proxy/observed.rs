@@ -62,9 +62,6 @@ impl<T: FnMut(Destinations) + Send> Filter for Observed<T> {
 }
 
 fn destination((frontend, backends): (Frontend, &Backends)) -> Option<(SocketAddrV4, BTreeSet<SocketAddrV4>)> {
-    let ipv4 = |(address, port): (IpAddr, u16)| match address {
-        IpAddr::V4(address) => Some(SocketAddrV4::new(address, port)),
-        IpAddr::V6(_) => None,
-    };
+    let ipv4 = |(address, port): (IpAddr, u16)| Some(SocketAddrV4::new(crate::network::ipv4(address)?, port));
     Some((ipv4((frontend.address, frontend.port))?, backends.endpoints.iter().copied().filter_map(ipv4).collect()))
 }

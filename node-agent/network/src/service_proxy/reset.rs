@@ -59,7 +59,7 @@ pub(super) fn reset_ranges(
 
     let mut found: BTreeMap<LostNode, Connections> = BTreeMap::new();
     for family in families() {
-        let segments = Vec::from_iter(ranges.keys().filter(|it| Family::of(it.network()) == family).map(to_range));
+        let segments = Vec::from_iter(ranges.keys().filter(|it| it.family() == family).map(to_range));
         if segments.is_empty() {
             continue;
         }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use super::Ranges;
 use crate::network::cidr::Cidr;
-use crate::network::netfilter::nf_tables::{Batch, Value};
+use crate::network::netfilter::nf_tables::Batch;
 use crate::network::netfilter::{Family, octets};
 
 /// The addresses of all nodes.
@@ -27,7 +27,7 @@ pub(super) fn prefixes(ranges: &Ranges, family: Family) -> BTreeSet<u8> {
 }
 
 fn is_pod_cidr(ranges: &Ranges, family: Family, cidr: &Cidr) -> bool {
-    Family::of(cidr.network()) == family && !ranges.routed.contains(cidr)
+    cidr.family() == family && !ranges.routed.contains(cidr)
 }
 
 /// Fills the sets of a new table. Later changes build on what they hold, so a check has to find any other key, as in an old copy of the table.
@@ -42,10 +42,10 @@ pub(super) fn fill(batch: &mut Batch, family: Family, ranges: &Ranges) {
 /// Adds to `batch` what brings the sets from one state to the other.
 pub(super) fn change(batch: &mut Batch, family: Family, before: &Ranges, after: &Ranges) {
     for (set, keys) in difference(family, before, after) {
-        batch.delete_elements(&set, &Vec::from_iter(keys.iter().map(Vec::as_slice)));
+        batch.delete_elements(&set, &keys);
     }
     for (set, keys) in difference(family, after, before) {
-        batch.add_elements(&set, &Vec::from_iter(keys.iter().map(|key| (key.as_slice(), &Value::None))));
+        batch.add_keys(&set, &keys);
     }
 }
 

@@ -190,7 +190,7 @@ fn is_pod(prefix: u8) -> [Step; 2] {
 
 /// For each of the ranges that is of this family, the test of the address in the first register.
 pub(super) fn within<'a>(family: Family, ranges: impl IntoIterator<Item = &'a Cidr>) -> impl Iterator<Item = Step> {
-    let alike = ranges.into_iter().filter(move |cidr| Family::of(cidr.network()) == family);
+    let alike = ranges.into_iter().filter(move |cidr| cidr.family() == family);
     alike.map(|cidr| Step::Within(cidr.network(), cidr.prefix()))
 }
 

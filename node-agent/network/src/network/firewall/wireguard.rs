@@ -27,9 +27,8 @@ pub(super) fn add(batch: &mut Batch, family: Family, ranges: &Ranges, link_prefi
     translate(batch, family, ranges);
     keep_in_tunnel(batch, family, &filter.tunnel_only);
     if let Some(guarded) = &filter.guarded {
-        let alike = guarded.iter().filter(|cidr| Family::of(cidr.network()) == family);
         batch.add_set(PODS, &[Part::Address], &Values::Ranges);
-        batch.add_ranges(PODS, &cidr::spans(alike));
+        batch.add_ranges(PODS, &cidr::spans(guarded, family));
         guard(batch, family, &ranges.routed, link_prefix);
     }
 }
@@ -85,7 +84,7 @@ fn translate(batch: &mut Batch, family: Family, ranges: &Ranges) {
 
 /// Without this, packets for these ranges would take the default route whenever the device or its route is missing.
 fn keep_in_tunnel(batch: &mut Batch, family: Family, ranges: &BTreeSet<Cidr>) {
-    let spans = cidr::spans(ranges.iter().filter(|cidr| Family::of(cidr.network()) == family));
+    let spans = cidr::spans(ranges, family);
     if spans.is_empty() {
         return;
     }

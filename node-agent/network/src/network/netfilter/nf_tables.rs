@@ -318,6 +318,11 @@ impl Batch {
         }
     }
 
+    /// Adds keys to a set of [`Values::None`].
+    pub(crate) fn add_keys(&mut self, set: &str, keys: &[Vec<u8>]) {
+        self.add_elements(set, &Vec::from_iter(keys.iter().map(|key| (key.as_slice(), &Value::None))));
+    }
+
     /// Adds ranges, each given by its first and last address, to a set of [`Values::Ranges`]. They must not overlap.
     pub(crate) fn add_ranges(&mut self, set: &str, ranges: &[(IpAddr, IpAddr)]) {
         let mut bounds = Vec::new();
@@ -334,9 +339,9 @@ impl Batch {
     }
 
     /// Removes elements from a set.
-    pub(crate) fn delete_elements(&mut self, set: &str, keys: &[&[u8]]) {
+    pub(crate) fn delete_elements(&mut self, set: &str, keys: &[impl AsRef<[u8]>]) {
         for some in keys.chunks(ELEMENTS_MAX) {
-            self.elements(DELETE_ELEMENTS, 0, set, some.iter().map(|key| (*key, &Value::None)));
+            self.elements(DELETE_ELEMENTS, 0, set, some.iter().map(|key| (key.as_ref(), &Value::None)));
         }
     }
 
