@@ -44,7 +44,7 @@ use resolver::{Begun, Reply, Resolver};
 pub use supervisor::{Supervisor, clean_up};
 use upstream::{DATAGRAM_MAX, Transport, Upstream};
 pub use zone::Zone;
-pub(crate) use zone::{POD_PORTS_MAX, endpoint_address};
+pub(crate) use zone::{POD_PORTS_MAX, endpoint_address, is_ready};
 
 /// Questions that wait for others at the same time; further ones are left to ask again.
 const WAITING_MAX: u32 = 512;

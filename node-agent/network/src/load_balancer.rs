@@ -167,7 +167,7 @@ impl State {
         let nodes = |address: IpAddr| {
             let of_family = slices.iter().filter(|slice| slice.address_type == status::family(address));
             let endpoints = of_family.flat_map(|slice| slice.endpoints.iter().flatten());
-            let ready = endpoints.filter(|it| it.conditions.as_ref().is_none_or(|it| it.ready != Some(false)));
+            let ready = endpoints.filter(|it| crate::dns::is_ready(it));
             ready.map(|endpoint| endpoint.node_name.clone().unwrap_or_default()).collect()
         };
         let addresses = status::addresses(service);

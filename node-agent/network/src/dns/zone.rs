@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use hickory_proto::rr::rdata::{A, AAAA, NS, PTR, SOA, SRV, TXT};
+use hickory_proto::rr::rdata::{NS, PTR, SOA, SRV, TXT};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
@@ -495,11 +495,7 @@ fn addresses(name: &Name, kind: RecordType, addresses: &BTreeSet<IpAddr>) -> Ans
 }
 
 fn address_record(name: &Name, address: IpAddr) -> Record {
-    let data = match address {
-        IpAddr::V4(address) => RData::A(A(address)),
-        IpAddr::V6(address) => RData::AAAA(AAAA(address)),
-    };
-    Record::from_rdata(name.clone(), TTL, data)
+    Record::from_rdata(name.clone(), TTL, address.into())
 }
 
 /// An endpoint's address, if it is of its slice's type. Pods of simulated nodes have none that leads anywhere.
@@ -514,7 +510,7 @@ pub(crate) fn endpoint_address(slice: &EndpointSlice, endpoint: &Endpoint) -> Op
     is_usable.then_some(address)
 }
 
-fn is_ready(endpoint: &Endpoint) -> bool {
+pub(crate) fn is_ready(endpoint: &Endpoint) -> bool {
     endpoint.conditions.as_ref().and_then(|conditions| conditions.ready).unwrap_or(true)
 }
 

@@ -27,6 +27,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::claims::Update;
 use super::frontends::{Place, port_number};
 use super::{Filter, Key, Known};
+use crate::dns::is_ready;
 use crate::listener::accept;
 
 /// A connection is for one question; whoever takes longer is no balancer.
@@ -46,10 +47,10 @@ impl HealthCheck {
     pub(super) fn of(spec: &ServiceSpec, slices: &[&EndpointSlice], place: &Place) -> Option<Self> {
         let port = spec.health_check_node_port.and_then(port_number)?;
         // Those on their way out are not ready, so that balancers turn away before they are gone.
-        let here = slices.iter().flat_map(|slice| slice.endpoints.iter().flatten()).filter(|endpoint| {
-            let ready = endpoint.conditions.as_ref().and_then(|conditions| conditions.ready);
-            endpoint.node_name.as_ref() == Some(&place.node) && ready.unwrap_or(true)
-        });
+        let here = slices
+            .iter()
+            .flat_map(|slice| slice.endpoints.iter().flatten())
+            .filter(|endpoint| endpoint.node_name.as_ref() == Some(&place.node) && is_ready(endpoint));
         let addresses: BTreeSet<&String> = here.filter_map(|endpoint| endpoint.addresses.first()).collect();
         Some(Self { port, endpoints: addresses.len() })
     }
