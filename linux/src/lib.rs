@@ -6,6 +6,7 @@ pub mod announce;
 pub mod capacity;
 pub mod cgroup_limit;
 pub mod deleted_files;
+pub mod descriptors;
 pub mod disk_usage;
 pub mod files;
 pub mod mount_point;

@@ -6,16 +6,13 @@
 //!
 //! Only the first byte has to stay the same between releases: an agent replaces a process whose settings are not its own.
 
-use std::io::{self, IoSlice, IoSliceMut};
-use std::mem::MaybeUninit;
+use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::fd::AsFd as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use rustix::net::{
-    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
-};
+use linux::descriptors;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Interest};
 use tokio::net::UnixStream;
@@ -26,8 +23,6 @@ use super::zone::{Entry, Key};
 /// The process listens at this name in the run directory.
 pub(super) const SOCKET: &str = "dns.sock";
 pub(super) const SIGN_INTERVAL: Duration = Duration::from_secs(1);
-/// UDP and TCP, at one address of each family.
-const SOCKETS_MAX: usize = 4;
 
 /// What a process is started with, and keeps for life.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,13 +61,7 @@ pub(super) struct Sockets {
 
 pub(super) async fn greet(stream: &mut UnixStream, settings: &Settings, sockets: &[Sockets]) -> io::Result<()> {
     let files: Vec<_> = sockets.iter().flat_map(|both| [both.udp.as_fd(), both.tcp.as_fd()]).collect();
-    let send = || {
-        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(SOCKETS_MAX))];
-        let mut control = SendAncillaryBuffer::new(&mut space);
-        control.push(SendAncillaryMessage::ScmRights(&files));
-        Ok(rustix::net::sendmsg(&*stream, &[IoSlice::new(b"K")], &mut control, SendFlags::NOSIGNAL)?)
-    };
-    stream.async_io(Interest::WRITABLE, send).await?;
+    stream.async_io(Interest::WRITABLE, || descriptors::send(&*stream, b"K", &files)).await?;
     let mut line = Vec::new();
     append(&mut line, settings)?;
     stream.write_all(&line).await
@@ -81,17 +70,12 @@ pub(super) async fn greet(stream: &mut UnixStream, settings: &Settings, sockets:
 /// The other side of [`greet`]. Settings of another release may be unreadable.
 pub(super) async fn read_greeting(reader: &mut BufReader<UnixStream>) -> io::Result<(Option<Settings>, Vec<Sockets>)> {
     let stream = reader.get_ref();
-    let receive = || {
-        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(SOCKETS_MAX))];
-        let mut control = RecvAncillaryBuffer::new(&mut space);
-        rustix::net::recvmsg(stream, &mut [IoSliceMut::new(&mut [0])], &mut control, RecvFlags::CMSG_CLOEXEC)?;
-        let files = control.drain().find_map(|message| match message {
-            RecvAncillaryMessage::ScmRights(files) => Some(files.collect::<Vec<OwnedFd>>()),
-            _ => None,
-        });
-        files.ok_or_else(|| io::Error::other("the greeting has no sockets"))
-    };
-    let mut files = stream.async_io(Interest::READABLE, receive).await?.into_iter();
+    let (_, files) = stream.async_io(Interest::READABLE, || descriptors::receive(stream, &mut [0])).await?;
+    if files.is_empty() {
+        return Err(io::Error::other("the greeting has no sockets"));
+    }
+
+    let mut files = files.into_iter();
     let mut sockets = Vec::new();
     while let (Some(udp), Some(tcp)) = (files.next(), files.next()) {
         let udp = std::net::UdpSocket::from(udp);

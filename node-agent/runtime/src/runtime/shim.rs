@@ -7,8 +7,7 @@
 use std::{
     collections::HashMap,
     fs::File,
-    io::{self, IoSlice, IoSliceMut},
-    mem::MaybeUninit,
+    io,
     os::fd::{AsFd, AsRawFd, OwnedFd},
     path::Path,
     process::Stdio,
@@ -17,10 +16,8 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use rustix::net::{
-    AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
-    SendFlags, SocketAddrUnix, SocketFlags, SocketType,
-};
+use linux::descriptors;
+use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, Interest, unix::AsyncFd},
     sync::{mpsc, oneshot},
@@ -38,6 +35,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// Requests wait here while one is being sent; a pod has few containers and one worker.
 const QUEUE: usize = 16;
 const READY_MAX: u64 = 64 * 1024;
+
+const _: () = assert!(FILES_MAX <= descriptors::FILES_MAX);
 
 /// Hears what a shim says by itself.
 pub(super) trait Listener: Send + Sync + 'static {
@@ -217,35 +216,13 @@ impl Connection {
         let bytes = serde_json::to_vec(&message)?;
         self.waiting.insert(self.serial, call.answer);
         let files: Vec<_> = call.files.iter().map(AsFd::as_fd).collect();
-        self.socket
-            .async_io(Interest::WRITABLE, |socket| {
-                let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(FILES_MAX))];
-                let mut control = SendAncillaryBuffer::new(&mut space);
-                if !files.is_empty() {
-                    control.push(SendAncillaryMessage::ScmRights(&files));
-                }
-                let flags = SendFlags::NOSIGNAL | SendFlags::DONTWAIT;
-                rustix::net::sendmsg(socket, &[IoSlice::new(&bytes)], &mut control, flags).map_err(io::Error::from)
-            })
-            .await
-            .map(drop)
+        self.socket.async_io(Interest::WRITABLE, |socket| descriptors::send(socket, &bytes, &files)).await
     }
 }
 
 async fn receive(socket: &AsyncFd<OwnedFd>, buffer: &mut [u8]) -> io::Result<(usize, Option<OwnedFd>)> {
-    socket
-        .async_io(Interest::READABLE, |socket| {
-            let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-            let mut control = RecvAncillaryBuffer::new(&mut space);
-            let flags = RecvFlags::DONTWAIT | RecvFlags::CMSG_CLOEXEC;
-            let received = rustix::net::recvmsg(socket, &mut [IoSliceMut::new(&mut *buffer)], &mut control, flags)?;
-            let file = control.drain().find_map(|message| match message {
-                RecvAncillaryMessage::ScmRights(mut files) => files.next(),
-                _ => None,
-            });
-            Ok((received.bytes, file))
-        })
-        .await
+    let (length, files) = socket.async_io(Interest::READABLE, |socket| descriptors::receive(socket, buffer)).await?;
+    Ok((length, files.into_iter().next()))
 }
 
 #[cfg(test)]
