@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use crate::cgroup_limit;
+use crate::files::read_number;
 
 /// Amounts of the machine, in bytes and whole numbers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -66,7 +67,7 @@ pub fn huge_pages() -> BTreeMap<u64, u64> {
     let sized = |pool: std::fs::DirEntry| -> Option<(u64, u64)> {
         let name = pool.file_name();
         let size = name.to_str()?.strip_circumfix("hugepages-", "kB")?.parse::<u64>().ok()? * 1024;
-        let count: u64 = std::fs::read_to_string(pool.path().join("nr_hugepages")).ok()?.trim().parse().ok()?;
+        let count: u64 = read_number(pool.path().join("nr_hugepages"))?;
         Some((size, size.saturating_mul(count)))
     };
     pools.filter_map(sized).collect()
@@ -83,7 +84,7 @@ fn read(path: &str) -> String {
 }
 
 fn kernel_limit(name: &str) -> Option<i64> {
-    read(&format!("/proc/sys/kernel/{name}")).trim().parse().ok()
+    read_number(format!("/proc/sys/kernel/{name}"))
 }
 
 /// A line such as `MemTotal:  24576 kB`, in bytes.

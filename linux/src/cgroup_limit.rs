@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::files::read_number;
 use crate::mountinfo;
 
 /// The cgroup hierarchy that has a controller.
@@ -36,13 +37,14 @@ impl Hierarchy {
         let fields = stat.lines().filter_map(|line| line.strip_prefix(prefix)?.split_once(' '));
         let cache = fields.filter(|(name, _)| ["active_file", "inactive_file", "slab_reclaimable"].contains(name));
         let cache: i64 = cache.filter_map(|(_, bytes)| bytes.parse::<i64>().ok()).sum();
-        (number(&directory.join(usage)).unwrap_or(0) - cache).max(0)
+        (read_number(directory.join(usage)).unwrap_or(0_i64) - cache).max(0)
     }
 
     /// The lowest limit among the cgroups that hold both `own` and `pods`, and how much of it is available.
     fn limit_around(&self, own: &Path, pods: &Path) -> Option<(i64, i64)> {
         let shared = pods.ancestors().filter(|group| own.starts_with(group));
-        let (limit, group) = shared.filter_map(|group| Some((number(&self.limit_file(group))?, group))).min()?;
+        let (limit, group): (i64, _) =
+            shared.filter_map(|group| Some((read_number(self.limit_file(group))?, group))).min()?;
         Some((limit, (limit - self.memory_in_use(group)).max(0)))
     }
 }
@@ -74,10 +76,6 @@ fn memory_group(memberships: &str) -> Option<&str> {
         lines.find(|(controllers, _)| controllers.split(',').any(|name| name == controller))
     };
     with("memory").or_else(|| with("")).map(|(_, group)| group)
-}
-
-fn number(file: &Path) -> Option<i64> {
-    fs::read_to_string(file).ok()?.trim().parse().ok()
 }
 
 #[cfg(test)]

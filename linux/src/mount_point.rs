@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use nix::errno::Errno;
-use nix::mount::{MntFlags, MsFlags};
+use nix::mount::MntFlags;
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags};
 
 use crate::mountinfo;
@@ -33,7 +33,7 @@ pub fn bind(source: &Path, target: &Path) -> io::Result<()> {
     } else {
         std::fs::OpenOptions::new().append(true).create(true).open(target)?;
     }
-    Ok(nix::mount::mount(Some(source), target, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
+    Ok(rustix::mount::mount_bind(source, target)?)
 }
 
 /// Whether both paths show the same directory or device file. It does not contact a server.
@@ -54,7 +54,7 @@ pub fn bind_over(source: &Path, target: &Path) -> io::Result<()> {
     if is_same(source, target) {
         return Ok(());
     }
-    Ok(nix::mount::mount(Some(source), target, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
+    Ok(rustix::mount::mount_bind(source, target)?)
 }
 
 /// Unmounts everything that is stacked at `path`. A busy mount is an error, so success means that this node no longer writes there.

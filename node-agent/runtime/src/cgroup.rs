@@ -22,7 +22,7 @@ use std::{
 
 use crate::resources::{QosClass, Resources, Stats};
 pub(crate) use devices::{AllowedDevice, DeviceAccess};
-use linux::files::ignore_missing;
+use linux::files::{ignore_missing, read_number};
 pub(crate) use mounts::ControllerView;
 use mounts::Mounts;
 pub use statistics::{DeviceIo, Statistics};
@@ -417,7 +417,7 @@ fn remove_tree(folder: &Path) -> io::Result<()> {
 }
 
 fn number(file: &Path) -> u64 {
-    fs::read_to_string(file).ok().and_then(|text| text.trim().parse().ok()).unwrap_or_default()
+    read_number(file).unwrap_or_default()
 }
 
 /// The value of `key` in a file of `key value` lines.

@@ -6,13 +6,12 @@
 use std::fs;
 use std::io;
 use std::net::IpAddr;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use apimachinery::view::View as _;
 use k8s_openapi::api::core::v1::Pod;
-use linux::files::{ignore_missing, remove_all, write_durably};
+use linux::files::{create_private_directory, ignore_missing, remove_all, write_durably};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -188,7 +187,7 @@ impl Records {
     pub(super) async fn write(&self, attachment: &Attachment) -> io::Result<()> {
         let (dir, path, bytes) = (self.0.clone(), self.pending(&attachment.id), serde_json::to_vec(attachment)?);
         let write = move || {
-            fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
+            create_private_directory(&dir)?;
             let temporary = path.with_extension("tmp");
             let written = write_durably(&path, &temporary, &bytes);
             if written.is_err() {

@@ -4,11 +4,11 @@
 //! already, and executes its default network. So a script reads the result from a FIFO, and the agent connects the pod when it does.
 
 use std::io;
-use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-use linux::files::write_atomically;
+use linux::files::{create_private_directory, write_atomically};
 use parking_lot::Mutex;
 use tokio::net::unix::pipe;
 
@@ -22,7 +22,7 @@ const POLL: Duration = Duration::from_millis(10);
 
 /// Creates the FIFO, and returns a future that ends when the script waits for the result.
 pub(super) fn expect_call(id: &str) -> io::Result<impl Future<Output = io::Result<pipe::Sender>>> {
-    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(RESULTS)?;
+    create_private_directory(RESULTS)?;
     let path = Path::new(RESULTS).join(id);
     nix::unistd::mkfifo(&path, nix::sys::stat::Mode::S_IRWXU)?;
     Ok(async move {

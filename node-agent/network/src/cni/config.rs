@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use linux::files::read_configuration;
+use linux::files::{paths_in, read_configuration};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -76,9 +76,8 @@ pub(super) fn first_file(dir: &Path) -> Option<PathBuf> {
 }
 
 fn files(dir: &Path, extensions: &[&str]) -> Vec<PathBuf> {
-    let paths = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     let fits = |path: &PathBuf| path.extension().is_some_and(|own| extensions.iter().any(|wanted| own == *wanted));
-    let mut found: Vec<PathBuf> = paths.filter(|path| fits(path) && path.is_file()).collect();
+    let mut found: Vec<PathBuf> = paths_in(dir).filter(|path| fits(path) && path.is_file()).collect();
     found.sort();
     found
 }

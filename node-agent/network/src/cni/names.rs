@@ -36,7 +36,7 @@ pub(super) fn share() -> io::Result<()> {
 
 pub(super) fn create(id: &str, namespace: &Path) -> io::Result<()> {
     std::fs::File::create(path(id))?;
-    Ok(mount(Some(namespace), &path(id), NONE, MsFlags::MS_BIND, NONE)?)
+    Ok(rustix::mount::mount_bind(namespace, path(id))?)
 }
 
 /// Removes the names that were made for CNI plugins of the namespaces with these inodes.

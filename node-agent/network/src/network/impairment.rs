@@ -88,9 +88,9 @@ impl PodNetwork {
             let ranges = Vec::from_iter(self.impaired_ranges().iter().map(|(cidr, _)| cidr.to_string())).join(" ");
             let namespaces = self.settings.run_dir.join("netns");
             let advise_all = move || {
-                for pod in std::fs::read_dir(namespaces).into_iter().flatten().flatten() {
+                for pod in linux::files::paths_in(&namespaces) {
                     // In most pods, nothing listens.
-                    advise(&pod.path(), &ranges).ok();
+                    advise(&pod, &ranges).ok();
                 }
             };
             tokio::task::spawn_blocking(advise_all).await.ok();

@@ -7,7 +7,7 @@ use std::io;
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 
-use nix::mount::{MntFlags, MsFlags};
+use nix::mount::MntFlags;
 use nix::sched::CloneFlags;
 
 /// The magic number of the kernel's namespace file system (`NSFS_MAGIC`).
@@ -25,9 +25,8 @@ pub(crate) fn create(path: &Path) -> io::Result<()> {
     let target = path.to_owned();
     on_own_thread(move || {
         nix::sched::unshare(CloneFlags::CLONE_NEWNET)?;
-        let source = Some("/proc/thread-self/ns/net");
-        nix::mount::mount(source, &target, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
-        Ok(())
+
+        Ok(rustix::mount::mount_bind("/proc/thread-self/ns/net", &target)?)
     })
 }
 

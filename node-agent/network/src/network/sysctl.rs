@@ -3,6 +3,8 @@
 use std::io;
 use std::path::Path;
 
+use linux::files::read_number;
+
 const NET: &str = "/proc/sys/net";
 const ROOT: &str = "/proc/sys/net/ipv4";
 const IPV6_LINKS: &str = "/proc/sys/net/ipv6/conf";
@@ -39,7 +41,7 @@ pub(super) fn ensure_conntrack() -> io::Result<()> {
     for (name, default, seconds) in
         [("tcp_timeout_close_wait", 60, "3600"), ("tcp_timeout_established", 432_000, "86400")]
     {
-        if read_number(Path::new(&path(name))) == Some(default) {
+        if read_number::<u64>(path(name)) == Some(default) {
             ensure_at(&path(name), seconds)?;
         }
     }
@@ -64,15 +66,11 @@ fn raise_cluster_limits_below(root: &Path) {
 /// Keeps a higher value, and a zero, which is an administrator's choice. Most limits belong to the whole machine, so they are
 /// missing or read-only in a container.
 fn raise(path: &Path, wanted: u64) {
-    if read_number(path).is_some_and(|now| (1..wanted).contains(&now))
+    if read_number::<u64>(path).is_some_and(|now| (1..wanted).contains(&now))
         && let Err(error) = std::fs::write(path, wanted.to_string())
     {
         tracing::debug!(%error, path = %path.display(), "a limit of the kernel keeps its value");
     }
-}
-
-fn read_number(path: &Path) -> Option<u64> {
-    std::fs::read_to_string(path).ok()?.trim_end().parse().ok()
 }
 
 /// Lets netfilter see bridged packets. Otherwise a Service's response between two pods of one bridge is not translated back.

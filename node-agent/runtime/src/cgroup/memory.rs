@@ -14,7 +14,7 @@ pub(super) fn limit(folder: &Path, version: Version) -> Option<u64> {
         Version::V1 => "memory.limit_in_bytes",
         Version::V2 => "memory.max",
     };
-    fs::read_to_string(folder.join(file)).ok()?.trim().parse().ok().filter(|limit| *limit < UNLIMITED)
+    linux::files::read_number(folder.join(file)).filter(|limit| *limit < UNLIMITED)
 }
 
 /// Sets or removes the limit. Swap does not extend it.

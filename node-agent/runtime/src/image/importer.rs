@@ -7,6 +7,7 @@ use std::{
     sync::Arc,
 };
 
+use linux::files::paths_in;
 use parking_lot::Mutex;
 
 use super::{
@@ -124,9 +125,8 @@ fn is_gone(directory: &Path, archive: &Path) -> bool {
 
 /// The archives in a directory, oldest first.
 pub(super) fn archives(directory: &Path) -> Vec<(Stamp, PathBuf)> {
-    let paths = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     let stamped = |path: PathBuf| Some((Stamp::of(&fs::metadata(&path).ok().filter(fs::Metadata::is_file)?), path));
-    let mut found: Vec<_> = paths.filter(|path| is_archive(path)).filter_map(stamped).collect();
+    let mut found: Vec<_> = paths_in(directory).filter(|path| is_archive(path)).filter_map(stamped).collect();
     found.sort();
     found
 }

@@ -411,7 +411,7 @@ pub(super) fn unpacked_size(dir: &Path, entry: &Entry) -> u64 {
 }
 
 fn size_of(snapshot: &Path) -> u64 {
-    fs::read_to_string(snapshot.join(SIZE_FILE)).ok().and_then(|text| text.parse().ok()).unwrap_or_default()
+    files::read_number(snapshot.join(SIZE_FILE)).unwrap_or_default()
 }
 
 /// The chain at each layer, lowest first.

@@ -17,6 +17,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use linux::files::paths_in;
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 
@@ -64,13 +65,9 @@ impl Unfinished {
         Attempt { list: dir.join(&self.list), dir, _turn: turn.lock_owned().await }
     }
 
-    fn directories(&self) -> impl Iterator<Item = PathBuf> {
-        fs::read_dir(&self.dir).into_iter().flatten().flatten().map(|found| found.path())
-    }
-
     /// The names of the snapshots that these images need. It blocks.
     pub(super) fn snapshots(&self) -> Vec<String> {
-        let lists = self.directories().filter_map(|dir| fs::read_to_string(dir.join(&self.list)).ok());
+        let lists = paths_in(&self.dir).filter_map(|dir| fs::read_to_string(dir.join(&self.list)).ok());
         lists.flat_map(|list| Vec::from_iter(list.lines().map(str::to_owned))).collect()
     }
 
@@ -78,7 +75,7 @@ impl Unfinished {
     /// begins meanwhile. It blocks.
     pub(super) fn expire(&self, idle: Duration, mut remove: impl FnMut(&Path) -> io::Result<()>) -> io::Result<()> {
         let turns = self.turns.lock();
-        let resting = self.directories().filter(|dir| turns.get(dir).is_none_or(|turn| turn.strong_count() == 0));
+        let resting = paths_in(&self.dir).filter(|dir| turns.get(dir).is_none_or(|turn| turn.strong_count() == 0));
         let mut resting: Vec<_> =
             resting.filter_map(|dir| Some((fs::metadata(&dir).ok()?.modified().ok()?, dir))).collect();
         resting.sort_by_key(|(time, _)| Reverse(*time));
@@ -141,7 +138,7 @@ mod tests {
         busy.begin().await.unwrap();
         for (idle, left) in [(KEPT, IMAGES_MAX + 1), (Duration::ZERO, 1)] {
             unfinished.expire(idle, |dir| fs::remove_dir_all(dir)).unwrap();
-            assert_eq!(unfinished.directories().count(), left);
+            assert_eq!(paths_in(&unfinished.dir).count(), left);
         }
         assert!(busy.dir.exists());
     }

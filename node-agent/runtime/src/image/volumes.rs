@@ -2,7 +2,7 @@
 
 use std::{
     fs, io,
-    os::unix::fs::{DirBuilderExt, PermissionsExt},
+    os::unix::fs::PermissionsExt,
     path::{Component, Path, PathBuf},
 };
 
@@ -29,7 +29,8 @@ pub fn copy_declared(
     dir: &Path,
 ) -> io::Result<Vec<(PathBuf, PathBuf)>> {
     files::remove_all(dir)?;
-    private_directory(dir)?;
+    // Images hold setuid programs and devices, which are not for the node's users.
+    files::create_private_directory(dir)?;
     let (root, room) = (Node::root(layers)?, Room::at(dir));
     let mut taken: Vec<_> = mounted.iter().map(|path| absolute(path)).collect();
     let mut mounts = Vec::new();
@@ -63,7 +64,7 @@ pub fn tree_path(pod_dir: &Path, volume: &str) -> PathBuf {
 
 /// The ids of the images that a pod has as volumes.
 pub fn mounted_images(pod_dir: &Path) -> Vec<String> {
-    let paths = fs::read_dir(pod_dir.join(TREES_DIR)).into_iter().flatten().flatten().map(|entry| entry.path());
+    let paths = files::paths_in(&pod_dir.join(TREES_DIR));
     let ids = paths.filter(|path| path.extension().is_some_and(|extension| extension == ID_EXTENSION));
     ids.filter_map(|path| fs::read_to_string(path).ok()).collect()
 }
@@ -72,7 +73,8 @@ pub fn mounted_images(pod_dir: &Path) -> Vec<String> {
 /// and must be mounted read-only.
 pub fn link_tree(image: &Image, to: &Path) -> io::Result<()> {
     let parent = to.parent().unwrap_or(to);
-    private_directory(parent)?;
+    // The image's setuid programs must stay out of the reach of the node's users.
+    files::create_private_directory(parent)?;
     let work = to.with_extension("tmp");
     files::remove_all(&work)?;
     fs::write(to.with_extension(ID_EXTENSION), &image.id)?;
@@ -89,11 +91,6 @@ pub fn sub_path(tree: &Path, sub_path: &str) -> io::Result<PathBuf> {
     }
     let node = Node::root(&[tree.to_owned()])?.resolve(path)?.1;
     node.map(|node| node.path).ok_or_else(|| io::Error::other("it does not exist in the image"))
-}
-
-/// Images hold setuid programs and devices, which are not for the node's users.
-fn private_directory(path: &Path) -> io::Result<()> {
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
 /// A mount's target as an absolute path without `.` and `..`.

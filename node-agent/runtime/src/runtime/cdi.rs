@@ -9,6 +9,7 @@ use std::{
 };
 
 use apimachinery::codec::yaml;
+use linux::files::paths_in;
 use serde::Deserialize;
 
 use super::{ContainerSpec, Device, Hook, Mount, Propagation};
@@ -254,8 +255,7 @@ fn unresolvable(name: &str, directories: &[PathBuf], problems: &[String]) -> Str
 
 /// The specifications in a directory, by file name. A bad one stops no other.
 fn read_all(directory: &Path, problems: &mut Vec<String>) -> Vec<Specification> {
-    let entries = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
-    let typed = entries.filter_map(|file| match file.extension()?.to_str()? {
+    let typed = paths_in(directory).filter_map(|file| match file.extension()?.to_str()? {
         "json" => Some((file, true)),
         "yaml" => Some((file, false)),
         _ => None,

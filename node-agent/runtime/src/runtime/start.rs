@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     fs,
-    os::unix::fs::{DirBuilderExt, PermissionsExt},
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -95,7 +95,7 @@ impl Runtime {
         let file = blocking(move || {
             let io = |error| Error::io("creating the container's directories")(error);
             fs::create_dir_all(&setup.attach_at).map_err(io)?;
-            fs::DirBuilder::new().recursive(true).mode(0o700).create(&layer).map_err(io)?;
+            files::create_private_directory(&layer).map_err(io)?;
             for dir in [&setup.upper, &setup.work] {
                 fs::create_dir(dir).map_err(io)?;
                 // The upper directory's permissions are those of the container's root directory.

@@ -15,7 +15,6 @@ use std::{
 };
 
 use linux::files;
-use nix::mount::MsFlags;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
@@ -121,8 +120,7 @@ impl Runtime {
         }
         record.netns.parent().map_or(Ok(()), fs::create_dir_all)?;
         fs::File::create(&record.netns)?;
-        let source = format!("/proc/{pid}/ns/net");
-        nix::mount::mount(Some(source.as_str()), &record.netns, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
+        rustix::mount::mount_bind(format!("/proc/{pid}/ns/net"), &record.netns)?;
         // Waiting closes its standard input, which ends it.
         child.wait().await.map(drop)
     }
