@@ -241,7 +241,7 @@ impl Cgroups {
                 result => return result.map_err(Error::at(file)),
             }
         }
-        let Some(folder) = self.mounts.folder_of("freezer", group) else { return Ok(()) };
+        let Some((folder, _)) = self.controller("freezer", group) else { return Ok(()) };
         kill_frozen(&folder).map_err(Error::at(folder))
     }
 
@@ -262,7 +262,7 @@ impl Cgroups {
 
     /// The file that freezes the group: `cgroup.freeze`, or `freezer.state` on cgroup v1.
     pub(crate) fn freezer(&self, group: &Path) -> Option<PathBuf> {
-        let v1 = self.mounts.folder_of("freezer", group).map(|folder| folder.join("freezer.state"));
+        let v1 = self.controller("freezer", group).map(|(folder, _)| folder.join("freezer.state"));
         let v2 = self.mounts.unified.as_ref().map(|unified| unified.join(group).join("cgroup.freeze"));
         v1.into_iter().chain(v2).find(|file| file.exists())
     }

@@ -205,7 +205,7 @@ pub struct Pulled {
     pub sources: Vec<String>,
     /// Which nodes sent something wrong.
     pub warnings: Vec<String>,
-    /// Why the image is the fallback of [`Images::pull_or`], or an import in place of the registry that `Always` has asked.
+    /// Why the image is the fallback of [`Images::begin_pull`], or an import in place of the registry that `Always` has asked.
     pub registry_failure: Option<String>,
     /// What its configuration says, if that names another architecture and no index lists it for this one.
     pub other_platform: Option<String>,
@@ -335,21 +335,10 @@ impl Images {
     /// Asks the registry which image the name stands for, and downloads what the node lacks of it. The policy says
     /// whether other nodes may stand in for a registry that does not tell.
     pub async fn pull(&self, name: &str, policy: PullPolicy, secrets: &[PullSecret]) -> Result<Pulled, Error> {
-        self.pull_or(name, policy, secrets, None).await
+        self.begin_pull(name, policy, secrets, None)?.finish().await
     }
 
-    /// As [`Images::pull`], but returns `fallback` if the registry fails without refusing the name or the secrets.
-    pub async fn pull_or(
-        &self,
-        name: &str,
-        policy: PullPolicy,
-        secrets: &[PullSecret],
-        fallback: Option<Arc<Image>>,
-    ) -> Result<Pulled, Error> {
-        self.begin_pull(name, policy, secrets, fallback)?.finish().await
-    }
-
-    /// As [`Images::pull_or`], for those who want to watch it.
+    /// Starts a pull that can be watched. It ends with `fallback` if the registry fails without refusing the name or the secrets.
     pub fn begin_pull(
         &self,
         name: &str,

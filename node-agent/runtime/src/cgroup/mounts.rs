@@ -108,11 +108,6 @@ impl Mounts {
         })
     }
 
-    /// The group's directory in the hierarchy with `controller`.
-    pub(super) fn folder_of(&self, controller: &str, group: &Path) -> Option<PathBuf> {
-        self.hierarchies.iter().find(|hierarchy| hierarchy.has(controller)).map(|hierarchy| hierarchy.mount.join(group))
-    }
-
     /// What a container may see of its own groups.
     pub(super) fn views(&self) -> Vec<ControllerView> {
         let mut views = Vec::new();

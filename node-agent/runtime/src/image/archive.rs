@@ -86,7 +86,7 @@ pub(super) fn import(store: &Arc<Store>, path: &Path, only: Option<&str>) -> Res
             let unpacked = store.unpack(Section(&archive.contents.file, *extent), &diffs[..=number]);
             unpacked.map_err(|error| failed(&archive.name, &format!("layer {}", diffs[number]), &error))?;
         }
-        wanted.iter().try_for_each(|reference| store.commit(reference, &image.configuration, None))?;
+        wanted.iter().try_for_each(|reference| store.commit(reference, &image.configuration))?;
     }
     Ok(archive.references())
 }

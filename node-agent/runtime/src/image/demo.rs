@@ -28,7 +28,7 @@ pub(super) fn add(store: &Arc<Store>) -> Result<(), Error> {
             store.unpack(layer.as_slice(), &configuration.layers).map_err(broken)?;
         }
         if store.get(&reference)?.is_none_or(|image| image.id != configuration.id.to_string()) {
-            store.commit(&reference, &configuration, None)?;
+            store.commit(&reference, &configuration)?;
         }
     }
     Ok(())

@@ -153,7 +153,7 @@ impl Download<'_> {
                 Err(failure) => break failure,
             };
             if let Some(neighbours) = self.neighbours {
-                neighbours.received(chunk.len());
+                neighbours.underway.received(chunk.len());
             }
             let new = chunk.get(usize::try_from(known).unwrap_or(usize::MAX)..).unwrap_or_default();
             known -= (chunk.len() - new.len()) as u64;

@@ -60,7 +60,7 @@ pub(super) struct Part {
 pub(super) struct Neighbours<'a> {
     peers: &'a dyn Peers,
     pull: &'a Pull<'a>,
-    underway: Underway<'a>,
+    pub(super) underway: Underway<'a>,
     /// The digest that names the image.
     image: Digest,
     has_registry: bool,
@@ -114,16 +114,6 @@ impl<'a> Neighbours<'a> {
         let state = Mutex::new(State { sources, is_outdated: true, ..State::default() });
         let underway = pull.serving.begin(pull.reference.repository(), image);
         Self { peers, pull, underway, image: image.clone(), has_registry, state }
-    }
-
-    /// These belong to the image, so other nodes may have them before the pull ends.
-    pub(super) fn share(&self, kind: Kind, parts: Vec<Digest>) {
-        self.underway.share(kind, parts);
-    }
-
-    /// Counts bytes from the registry as progress.
-    pub(super) fn received(&self, bytes: usize) {
-        self.underway.received(bytes);
     }
 
     /// These layers will be asked for. Nodes that lack the image may have some of them.

@@ -75,7 +75,7 @@ fn add(store: &Arc<Store>, files: &[File]) -> Result<String, Error> {
     let configuration = Configuration::parse(REFERENCE, document.to_string().into_bytes())?;
     let _pins = store.pin(&configuration);
     store.fill(&layer, |root| copy(files, root)).map_err(Error::store(REFERENCE))?;
-    store.commit(REFERENCE, &configuration, None)?;
+    store.commit(REFERENCE, &configuration)?;
     Ok(configuration.id.to_string())
 }
 

@@ -106,6 +106,7 @@ impl Progress {
 }
 
 impl Underway<'_> {
+    /// These parts belong to the image, so other nodes may have them before the pull ends.
     pub(super) fn share(&self, kind: Kind, parts: Vec<Digest>) {
         self.progress.parts.lock().extend(parts.into_iter().map(|part| (kind, part)));
     }

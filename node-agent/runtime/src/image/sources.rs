@@ -167,7 +167,7 @@ impl<'a> Sources<'a> {
         let pins = self.pull.store.pin(&configuration);
         self.pins.lock().push(pins);
         if let Some(neighbours) = &self.neighbours {
-            neighbours.share(Kind::Layer, chains(&configuration.layers));
+            neighbours.underway.share(Kind::Layer, chains(&configuration.layers));
         }
         self.keep(id, configuration.bytes.clone()).await?;
         Ok(configuration)
@@ -179,7 +179,7 @@ impl<'a> Sources<'a> {
         let pins = store.pin_part(&digest);
         self.pins.lock().push(pins);
         if let Some(neighbours) = &self.neighbours {
-            neighbours.share(Kind::Blob, vec![digest.clone()]);
+            neighbours.underway.share(Kind::Blob, vec![digest.clone()]);
         }
         self.attempt.keep_blob(&digest, &bytes).await.map_err(Error::store(format!("adding {digest}")))?;
         blocking(move || store.put_blob(&digest, &bytes).map_err(Error::store(format!("adding {digest}")))).await

@@ -262,18 +262,13 @@ impl Store {
         }
     }
 
-    /// Makes an image known by a reference, once all its layers are unpacked. A pulled image comes with its
-    /// `repository@digest`, and with who may use it.
-    pub(super) fn commit(
-        &self,
-        reference: &str,
-        configuration: &Configuration,
-        pulled: Option<(String, Grant)>,
-    ) -> Result<(), Error> {
-        self.commit_and(reference, configuration, pulled, |_| {})
+    /// Makes an image known by a reference, once all its layers are unpacked.
+    pub(super) fn commit(&self, reference: &str, configuration: &Configuration) -> Result<(), Error> {
+        self.commit_and(reference, configuration, None, |_| {})
     }
 
-    /// The same, with a further change of the index.
+    /// As [`Self::commit`], with a further change of the index. A pulled image comes with its `repository@digest`, and with who
+    /// may use it.
     pub(super) fn commit_and(
         &self,
         reference: &str,
@@ -441,12 +436,12 @@ mod tests {
         let (configuration, layer) = image(0);
         let diff = &configuration.layers[0];
         let store = Store::open(dir.path()).unwrap();
-        assert!(store.commit("a:1", &configuration, None).is_err(), "its layer is missing");
+        assert!(store.commit("a:1", &configuration).is_err(), "its layer is missing");
         let pins = store.pin(&configuration);
         store.unpack(layer.as_slice(), &configuration.layers).unwrap();
         assert_eq!(store.collect(|_, _| false).unwrap(), 0);
         assert!(store.has(diff), "pinned");
-        store.commit("a:1", &configuration, None).unwrap();
+        store.commit("a:1", &configuration).unwrap();
         drop(pins);
         fs::create_dir_all(dir.path().join("snapshots/half")).unwrap();
         fs::write(dir.path().join("tmp/x"), "x").unwrap();
@@ -466,7 +461,7 @@ mod tests {
         let (configuration, layer) = image(0);
         let store = Store::open(dir.path()).unwrap();
         store.unpack(layer.as_slice(), &configuration.layers).unwrap();
-        store.commit("a:1", &configuration, None).unwrap();
+        store.commit("a:1", &configuration).unwrap();
         let has_layer = || Store::open(dir.path()).unwrap().has(&configuration.layers[0]);
 
         let blob = store.blob(&configuration.id);
@@ -484,7 +479,7 @@ mod tests {
         let versions = [image(0), image(512)];
         for (configuration, layer) in &versions {
             store.unpack(layer.as_slice(), &configuration.layers).unwrap();
-            store.commit("a:1", configuration, None).unwrap();
+            store.commit("a:1", configuration).unwrap();
         }
         let store = Store::open(dir.path()).unwrap();
         let present = || versions.each_ref().map(|(configuration, _)| store.has(&configuration.layers[0]));

@@ -62,7 +62,7 @@ impl Device {
         Ok(found)
     }
 
-    fn of_file(metadata: &fs::Metadata, path: &Path) -> Option<Self> {
+    pub(super) fn of_file(metadata: &fs::Metadata, path: &Path) -> Option<Self> {
         let kind = metadata.file_type();
         (kind.is_block_device() || kind.is_char_device()).then(|| Self {
             path: path.to_owned(),
@@ -75,6 +75,13 @@ impl Device {
             read: true,
             write: true,
         })
+    }
+
+    /// How the shim creates it, at a path relative to `/dev`.
+    pub(super) fn setup(&self, granted: bool) -> DeviceSetup {
+        let path = self.path.trim_prefix("/dev").to_string_lossy().into_owned();
+        let Self { block, major, minor, mode, user, group, .. } = *self;
+        DeviceSetup { path, block, major, minor, mode, group, granted, user }
     }
 }
 
@@ -116,10 +123,9 @@ impl Hook {
 /// A granted device replaces the one with its path.
 pub(super) fn add_granted(mut all: Vec<DeviceSetup>, granted: &[Device]) -> Vec<DeviceSetup> {
     for device in granted {
-        let path = device.path.trim_prefix("/dev").to_string_lossy().into_owned();
-        all.retain(|other| other.path != path);
-        let Device { block, major, minor, mode, user, group, .. } = *device;
-        all.push(DeviceSetup { path, block, major, minor, mode, group, granted: true, user });
+        let setup = device.setup(true);
+        all.retain(|other| other.path != setup.path);
+        all.push(setup);
     }
     all
 }

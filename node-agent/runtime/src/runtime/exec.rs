@@ -195,8 +195,9 @@ struct Ends {
 
 impl Ends {
     fn make(pod: &Arc<Pod>, id: &str, spec: &ExecSpec) -> Result<Self, Error> {
-        let state = pod.container(id).ok_or_else(|| Error::ContainerNotFound(id.to_owned()))?.state;
-        let ContainerState::Running { pid, .. } = state else { return Err(Error::ContainerNotFound(id.to_owned())) };
+        let Some(ContainerState::Running { pid, .. }) = pod.container(id).map(|container| container.state) else {
+            return Err(Error::ContainerNotFound(id.to_owned()));
+        };
         match spec.terminal {
             // The runtime makes the terminal, and the process's streams with it.
             true if pod.record.oci.is_some() => Self::pipes(&ExecSpec::default()).map_err(Error::io("/dev/null")),

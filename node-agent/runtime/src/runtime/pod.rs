@@ -36,7 +36,7 @@ pub(super) struct Pod {
     events: broadcast::Sender<Event>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct State {
     /// `None`: lost, or not connected yet.
     shim: Option<Shim>,
@@ -64,11 +64,9 @@ struct Container {
 
 impl Pod {
     pub(super) fn new(record: SandboxRecord, dir: PathBuf, group: PathBuf, events: broadcast::Sender<Event>) -> Self {
-        let (containers, execs) = (BTreeMap::new(), BTreeMap::new());
-        let state = State { shim: None, complete: false, removing: false, containers, execs };
         let resources = Mutex::new(record.spec.resources.clone());
         let (changes, fence_armed) = Default::default();
-        Self { record, dir, group, resources, changes, fence_armed, state: Mutex::new(state), events }
+        Self { record, dir, group, resources, changes, fence_armed, state: Mutex::default(), events }
     }
 
     pub(super) fn uid(&self) -> &str {

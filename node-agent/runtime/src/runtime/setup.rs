@@ -5,7 +5,6 @@ use std::{
     collections::{HashMap, HashSet},
     ffi::OsString,
     fs,
-    os::unix::fs::{FileTypeExt, MetadataExt},
     path::{Component, Path, PathBuf},
 };
 
@@ -300,22 +299,13 @@ fn host_devices(dev: &Path) -> Result<Vec<DeviceSetup>, Error> {
         for entry in entries.flatten() {
             let path = folder.join(entry.file_name());
             let Ok(metadata) = entry.metadata() else { continue };
-            let kind = metadata.file_type();
+
             // A container has its own of these two.
             let is_own = path == Path::new("ptmx") || path == Path::new("console");
-            if kind.is_dir() && !["pts", "shm", "mqueue", "fd"].map(OsString::from).contains(&entry.file_name()) {
+            if metadata.is_dir() && !["pts", "shm", "mqueue", "fd"].map(OsString::from).contains(&entry.file_name()) {
                 folders.push(path);
-            } else if (kind.is_char_device() || kind.is_block_device()) && !is_own {
-                found.push(DeviceSetup {
-                    path: path.to_string_lossy().into_owned(),
-                    block: kind.is_block_device(),
-                    major: rustix::fs::major(metadata.rdev()),
-                    minor: rustix::fs::minor(metadata.rdev()),
-                    mode: metadata.mode() & 0o777,
-                    group: Some(metadata.gid()).filter(|group| *group != 0),
-                    granted: false,
-                    user: None,
-                });
+            } else if !is_own {
+                found.extend(super::Device::of_file(&metadata, &path).map(|device| device.setup(false)));
             }
         }
     }

@@ -52,6 +52,11 @@ pub(super) fn instruction(code: u16, jt: u8, jf: u8, k: u32) -> u64 {
     u64::from(code) << 48 | u64::from(jt) << 40 | u64::from(jf) << 32 | u64::from(k)
 }
 
+/// Ends the filter with this result.
+pub(super) fn verdict(result: u32) -> u64 {
+    instruction(RETURN, 0, 0, result)
+}
+
 /// A whole filter, from the code for each `AUDIT_ARCH_*`. A call of another architecture kills the process.
 pub(super) fn by_architecture(sections: impl IntoIterator<Item = (u32, Vec<u64>)>) -> Vec<u64> {
     let mut code = vec![instruction(LOAD, 0, 0, ARCHITECTURE_OFFSET)];
@@ -61,7 +66,7 @@ pub(super) fn by_architecture(sections: impl IntoIterator<Item = (u32, Vec<u64>)
         code.push(instruction(LOAD, 0, 0, NUMBER_OFFSET));
         code.extend(section);
     }
-    code.push(instruction(RETURN, 0, 0, KILL_PROCESS));
+    code.push(verdict(KILL_PROCESS));
     code
 }
 
@@ -80,18 +85,10 @@ pub(super) fn section(mut rules: Vec<Rule>, other: Answer, above: Answer) -> Vec
         add(rule.number, rule.answer);
         add(rule.number + 1, if rule.number >= last { above } else { other });
     }
-    search(&merged(ranges), other)
-}
 
-/// A range that was given the answer of its left neighbour after the fact joins it.
-fn merged(ranges: Vec<(u32, Answer)>) -> Vec<(u32, Answer)> {
-    let mut merged: Vec<(u32, Answer)> = Vec::with_capacity(ranges.len());
-    for range in ranges {
-        if merged.last().is_none_or(|last| last.1 != range.1) {
-            merged.push(range);
-        }
-    }
-    merged
+    // A range that got the answer of its left neighbour after the fact joins it.
+    ranges.dedup_by_key(|(_, answer)| *answer);
+    search(&ranges, other)
 }
 
 fn search(ranges: &[(u32, Answer)], other: Answer) -> Vec<u64> {
@@ -115,10 +112,10 @@ fn search(ranges: &[(u32, Answer)], other: Answer) -> Vec<u64> {
 
 fn leaf(answer: Answer, other: Answer) -> Vec<u64> {
     let load = |argument: u32| instruction(LOAD, 0, 0, ARGUMENTS_OFFSET + 8 * argument);
-    let allow = instruction(RETURN, 0, 0, ALLOW);
+    let allow = verdict(ALLOW);
     match answer {
         Answer::Allow => vec![allow],
-        Answer::Error(number) => vec![instruction(RETURN, 0, 0, ERROR | number.cast_unsigned())],
+        Answer::Error(number) => vec![verdict(ERROR | number.cast_unsigned())],
         Answer::AllowWithout { argument, bits } => {
             let mut code = vec![load(argument), instruction(JUMP_ANY_BIT, 1, 0, bits), allow];
             code.extend(leaf(other, other));

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use super::{
     emit::{
-        ALLOW, ARGUMENTS_OFFSET, ERROR, JUMP, JUMP_AT_LEAST, JUMP_EQUAL, KILL_PROCESS, LOAD, LOAD_VALUE, RETURN,
-        by_architecture, instruction,
+        ALLOW, ARGUMENTS_OFFSET, ERROR, JUMP, JUMP_AT_LEAST, JUMP_EQUAL, KILL_PROCESS, LOAD, LOAD_VALUE,
+        by_architecture, instruction, verdict,
     },
     names::{self, Abi, COMPAT, FIRST_PRIVATE, MULTIPLEXERS, NATIVE},
 };
@@ -229,7 +229,7 @@ impl SeccompProfile {
     fn section(&self, abi: Abi, held: u64) -> Option<Vec<u64>> {
         let Document { default_action, default_errno_ret, .. } = &self.0;
         let (default, calls) = (default_action.result(*default_errno_ret), self.calls(abi, held));
-        let mut code = vec![instruction(JUMP_AT_LEAST, 0, 1, FOREIGN_CALLS), instruction(RETURN, 0, 0, KILL_PROCESS)];
+        let mut code = vec![instruction(JUMP_AT_LEAST, 0, 1, FOREIGN_CALLS), verdict(KILL_PROCESS)];
         for (number, cases) in &calls {
             let body = decide(cases, default, abi)?;
             match u8::try_from(body.len()) {
@@ -244,9 +244,9 @@ impl SeccompProfile {
         if let Some((last, _)) = calls.range(..FIRST_PRIVATE).next_back().filter(|_| default_action.denies()) {
             // As with runc, calls newer than the profile look absent, so that programs fall back to older ones.
             code.push(instruction(JUMP_ABOVE, 0, 1, *last));
-            code.push(instruction(RETURN, 0, 0, ERROR | libc::ENOSYS.cast_unsigned()));
+            code.push(verdict(ERROR | libc::ENOSYS.cast_unsigned()));
         }
-        code.push(instruction(RETURN, 0, 0, default));
+        code.push(verdict(default));
         Some(code)
     }
 }
@@ -292,14 +292,14 @@ fn decide(cases: &[Case], default: u32, abi: Abi) -> Option<Vec<u64>> {
     let rules = cases.iter().map(|(conditions, result)| (conditions, *result));
     let rules = rules.filter(|(_, result)| *result != default);
     if let Some((_, result)) = rules.clone().find(|(conditions, _)| conditions.is_empty()) {
-        return Some(vec![instruction(RETURN, 0, 0, result)]);
+        return Some(vec![verdict(result)]);
     }
     let mut code = Vec::new();
     for (conditions, result) in rules {
         // All conditions must hold; but as with runc, any one is enough where an argument has several.
         let repeats = (0..6).any(|index| conditions.iter().filter(|condition| condition.index == index).count() > 1);
         for group in conditions.chunks(if repeats { 1 } else { conditions.len() }) {
-            let mut block = vec![instruction(RETURN, 0, 0, result)];
+            let mut block = vec![verdict(result)];
             for condition in group {
                 block.splice(0..0, condition.test(u8::try_from(block.len()).ok()?, abi));
             }
@@ -309,7 +309,7 @@ fn decide(cases: &[Case], default: u32, abi: Abi) -> Option<Vec<u64>> {
             return None;
         }
     }
-    code.push(instruction(RETURN, 0, 0, default));
+    code.push(verdict(default));
     Some(code)
 }
 
