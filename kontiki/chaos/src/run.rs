@@ -136,7 +136,7 @@ async fn execute<T>(
         machine::use_all_descriptors();
     }
     let observer = session.observe(cluster);
-    let driver = Driver::new(cluster, &session, &observer, plan).await?;
+    let driver = Driver::new(cluster, &session, &observer, plan, say).await?;
     preflight::healthy(cluster, &observer, &session.kube).await?;
     for (name, pod) in plan.scenario.checks.iter().filter_map(|check| Some((&check.name, check.job.clone()?))) {
         // A check before the faults may have yet to create the scenario's namespace.
@@ -150,9 +150,14 @@ async fn execute<T>(
         format!(" in {} s", plan.scenario.length.as_secs())
     };
     let faults = if plan.schedule.len() == 1 { "fault" } else { "faults" };
-    say(&format!("seed {}: {} {faults}{length}; the same again:\n  {}", plan.seed, plan.schedule.len(), plan.repeat));
+    driver.say(&format!(
+        "seed {}: {} {faults}{length}; the same again:\n  {}",
+        plan.seed,
+        plan.schedule.len(),
+        plan.repeat
+    ));
     let leftover = record::add_for_exit(cluster, &Undo::DeleteNamespace(session.place.namespace.clone()))?;
-    let evidence = gather(driver, with_pods, say).await;
+    let evidence = gather(driver, with_pods).await;
     let cleaned = session.clean_up().await.and_then(|()| Ok(std::fs::remove_file(leftover)?));
     drop(safety);
     let mut evidence = evidence?;
@@ -171,11 +176,11 @@ async fn execute<T>(
 }
 
 /// Injects the steps amid the checks and clients, and returns what they saw.
-async fn gather(driver: Driver<'_>, with_pods: bool, say: &mut dyn FnMut(&str)) -> Result<Evidence> {
+async fn gather(mut driver: Driver<'_>, with_pods: bool) -> Result<Evidence> {
     let Driver { cluster, session, plan, .. } = driver;
     let (scenario, mut evidence) = (&plan.scenario, Evidence::new(plan.scenario.limits, plan.size));
     evidence.asked.clone_from(&scenario.checks);
-    evidence.checks = check(&driver, When::Before, say);
+    evidence.checks = check(&driver, When::Before);
     let named = scenario.steps.iter().flat_map(|step| &step.victim).flat_map(|victim| victim.namespaces.clone());
     let (namespaces, recorded) =
         (named.chain([scenario.namespace().to_owned()]).filter(|_| with_pods).collect(), CancellationToken::new());
@@ -184,8 +189,7 @@ async fn gather(driver: Driver<'_>, with_pods: bool, say: &mut dyn FnMut(&str)) 
         recorded.cancel();
         return Ok(without_faults(Evidence { pods: recorder.await, ..evidence }));
     }
-    let clients =
-        OptionFuture::from(scenario.promises.then(|| Clients::start(cluster, session, plan))).await.transpose()?;
+    let clients = if scenario.promises { Some(Clients::start(&mut driver).await?) } else { None };
     let probes = scenario.checks.iter().filter(|check| check.when == When::During);
     let probers: Vec<Prober> = probes.map(|probe| Prober::start(probe.clone(), cluster)).collect::<Result<_>>()?;
     let workload = scenario
@@ -203,15 +207,8 @@ async fn gather(driver: Driver<'_>, with_pods: bool, say: &mut dyn FnMut(&str)) 
     let recorder = tokio::spawn(recorder);
 
     evidence.epoch = Instant::now();
-    let driver = Driver {
-        epoch: evidence.epoch,
-        traffic: clients.as_ref().and_then(|clients| clients.traffic.as_ref()),
-        applications: clients.as_ref().and_then(|clients| clients.applications.as_ref()),
-        machines: clients.as_ref().and_then(|clients| clients.machines.as_ref()),
-        canaries: clients.as_ref().and_then(|clients| clients.canaries.as_ref()),
-        ..driver
-    };
-    match driver.run(say).await {
+    driver.epoch = evidence.epoch;
+    match driver.run().await {
         Ok(()) => _ = driver.stop.run_until_cancelled(sleep_until((evidence.epoch + scenario.length).into())).await,
         Err(error) => evidence.errors.push(format!("{error:#}")),
     }
@@ -227,7 +224,7 @@ async fn gather(driver: Driver<'_>, with_pods: bool, say: &mut dyn FnMut(&str)) 
     evidence.length = evidence.epoch.elapsed();
     evidence.probes = block_in_place(|| probers.into_iter().map(Prober::finish).collect());
     evidence.workload = block_in_place(|| workload.map(Workload::finish).transpose())?;
-    evidence.checks.extend(check(&driver, When::After, say));
+    evidence.checks.extend(check(&driver, When::After));
     if driver.stop.is_cancelled() && evidence.errors.is_empty() {
         evidence.errors.push("it was interrupted".into());
     }
@@ -236,7 +233,7 @@ async fn gather(driver: Driver<'_>, with_pods: bool, say: &mut dyn FnMut(&str)) 
     evidence.pods = recorder.await?;
     if let Some(clients) = clients {
         clients
-            .finish(session, &mut evidence)
+            .finish(driver, &mut evidence)
             .await
             .context("the cluster was healed, but the run cannot be evaluated")?;
         compare_pods(&mut evidence, plan, &pods_before, &session.pods().await?);
@@ -252,12 +249,12 @@ fn without_faults(mut evidence: Evidence) -> Evidence {
 }
 
 /// Makes the checks before or after the faults, in their order.
-fn check(driver: &Driver<'_>, when: When, say: &mut dyn FnMut(&str)) -> Vec<(String, Sample)> {
+fn check(driver: &Driver<'_>, when: When) -> Vec<(String, Sample)> {
     let mut made = Vec::new();
     for check in driver.plan.scenario.checks.iter().filter(|check| check.when == when && !driver.stop.is_cancelled()) {
         let (name, look) = (check.name.clone(), block_in_place(|| check.once(driver.cluster, &driver.stop)));
         let (failed, took) = (look.failure.is_some(), look.took.as_secs_f64());
-        say(&format!("check {name}: {} in {took:.1} s", if failed { "FAILED" } else { "passed" }));
+        driver.say(&format!("check {name}: {} in {took:.1} s", if failed { "FAILED" } else { "passed" }));
         made.push((name, look));
         if failed && when == When::Before {
             break;
@@ -294,41 +291,38 @@ struct Safety {
     _guard: Guard,
 }
 
-/// The run's own clients, by which Kontiki's promises are judged.
+/// The run's own clients, by which Kontiki's promises are judged. The [`Driver`] holds those that faults act on.
 struct Clients {
     watchers: Watchers,
     etcd: Writer,
     api: Writer,
     registers: Registers,
     service: Option<Service>,
-    traffic: Option<Traffic>,
-    applications: Option<Applications>,
-    machines: Option<Machines>,
-    canaries: Option<Canaries>,
 }
 
 impl Clients {
     /// Starts them, and waits until all are served.
-    async fn start(cluster: &Cluster, session: &Session, plan: &Plan) -> Result<Self> {
+    async fn start(driver: &mut Driver<'_>) -> Result<Self> {
+        let Driver { cluster, session, plan, .. } = *driver;
         let masters: Vec<(String, String)> =
             cluster.masters().map(|host| (host.name.clone(), host.address.to_string())).collect();
         let watchers = session.watch().await?;
         let has_pairs = plan.schedule.iter().any(|planned| planned.fault.second().is_some());
         let applications = OptionFuture::from(has_pairs.then(|| Applications::start(session, cluster)));
         let machines = plan.is_of_machines().then(|| Machines::start(session, cluster, &plan.scenario.measure_at));
-        let machines = OptionFuture::from(machines).await.transpose().context("the run's web server does not serve")?;
-        let service = OptionFuture::from(machines.is_none().then(|| Service::start(session, cluster)));
+        driver.machines =
+            OptionFuture::from(machines).await.transpose().context("the run's web server does not serve")?;
+        let service = OptionFuture::from(driver.machines.is_none().then(|| Service::start(session, cluster)));
         let (service, applications) = tokio::join!(service, applications);
-        let (service, applications) =
-            (service.transpose()?.flatten(), applications.transpose().context("the run's applications do not serve")?);
+        let service = service.transpose()?.flatten();
+        driver.applications = applications.transpose().context("the run's applications do not serve")?;
         let canaries = OptionFuture::from(plan.is_harmless().then(|| Canaries::start(session, cluster))).await;
         let needs_traffic = plan.schedule.iter().any(|planned| planned.fault.is_of_traffic());
         let traffic = OptionFuture::from(needs_traffic.then(|| Traffic::start(session, cluster))).await;
+        driver.traffic = traffic.transpose().context("cannot send requests from outside")?;
+        driver.canaries = canaries.transpose().context("the run's canaries do not work")?;
+
         let clients = Self {
-            traffic: traffic.transpose().context("cannot send requests from outside")?,
-            applications,
-            machines,
-            canaries: canaries.transpose().context("the run's canaries do not work")?,
             watchers,
             etcd: Writer::through_etcd(&cluster.dir, &masters, &session.place)?,
             api: Writer::through_kubeconfig(&cluster.dir, &session.place)?,
@@ -355,12 +349,14 @@ impl Clients {
     }
 
     /// Ends them, and reads what is there now.
-    async fn finish(self, session: &Session, evidence: &mut Evidence) -> Result<()> {
-        evidence.losses = self.canaries.map(Canaries::finish);
-        evidence.machines = self.machines.map(Machines::finish);
+    async fn finish(self, driver: Driver<'_>, evidence: &mut Evidence) -> Result<()> {
+        let session = driver.session;
+        evidence.losses = driver.canaries.map(Canaries::finish);
+        evidence.machines = driver.machines.map(Machines::finish);
         evidence.operations = self.registers.finish().await.context("a client of the registers failed")?;
-        evidence.traffic = OptionFuture::from(self.traffic.map(Traffic::finish)).await.transpose()?.unwrap_or_default();
-        evidence.applications = OptionFuture::from(self.applications.map(Applications::finish)).await;
+        evidence.traffic =
+            OptionFuture::from(driver.traffic.map(Traffic::finish)).await.transpose()?.unwrap_or_default();
+        evidence.applications = OptionFuture::from(driver.applications.map(Applications::finish)).await;
         // Threads are joined: each looks at its flag after the request that it has under way.
         let (etcd, api) = block_in_place(|| (self.etcd.finish(), self.api.finish()));
         evidence.service = block_in_place(|| self.service.map(Service::finish));

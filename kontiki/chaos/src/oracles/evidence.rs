@@ -175,10 +175,11 @@ impl Injected {
         planned: Planned,
         hosts: Vec<String>,
         began: Instant,
-        proof: Result<String, String>,
+        proof: anyhow::Result<String>,
         leaders: (String, Option<String>),
     ) -> Self {
         let healed = Instant::now();
+        let proof = proof.map_err(|why| format!("{why:#}"));
         Self {
             planned,
             hosts,

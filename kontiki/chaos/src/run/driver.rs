@@ -70,15 +70,17 @@ pub(crate) struct Driver<'a> {
     /// How the beginning of a fault is told.
     pub(crate) output: Output,
     /// The load from outside, if a fault needs it.
-    pub(crate) traffic: Option<&'a Traffic>,
+    pub(crate) traffic: Option<Traffic>,
     /// The applications, if a fault needs them.
-    pub(crate) applications: Option<&'a Applications>,
+    pub(crate) applications: Option<Applications>,
     /// The clients at each machine, if the faults are those of machines.
-    pub(crate) machines: Option<&'a Machines>,
+    pub(crate) machines: Option<Machines>,
     /// The canaries, if the faults are the harmless ones.
-    pub(crate) canaries: Option<&'a Canaries>,
+    pub(crate) canaries: Option<Canaries>,
 
     pub(crate) done: Mutex<Done>,
+    /// Prints a line of progress.
+    printer: RefCell<&'a mut dyn FnMut(&str)>,
 }
 
 /// What came of it so far.
@@ -97,9 +99,6 @@ pub(crate) struct Done {
     ended: statuses::Ended,
 }
 
-/// Who is told what happens.
-type Say<'a> = RefCell<&'a mut dyn FnMut(&str)>;
-
 impl<'a> Driver<'a> {
     /// One without clients.
     pub(crate) async fn new(
@@ -107,6 +106,7 @@ impl<'a> Driver<'a> {
         session: &'a Session,
         observer: &'a Observer,
         plan: &'a Plan,
+        say: &'a mut dyn FnMut(&str),
     ) -> Result<Self> {
         Ok(Self {
             cluster,
@@ -122,35 +122,41 @@ impl<'a> Driver<'a> {
             machines: None,
             canaries: None,
             done: Mutex::default(),
+            printer: RefCell::new(say),
         })
     }
 
+    /// Prints a line of progress.
+    pub(crate) fn say(&self, line: &str) {
+        self.printer.borrow_mut()(line);
+    }
+
     /// Injects all of it. However it ends, everything is healed.
-    pub(crate) async fn run(&self, say: &mut dyn FnMut(&str)) -> Result<()> {
-        let ended = self.inject_all(&RefCell::new(say)).await;
+    pub(crate) async fn run(&self) -> Result<()> {
+        let ended = self.inject_all().await;
         // Each fault was healed on its own; this is for one whose injection or healing failed.
         let healed = record::heal(self.cluster).map(|(_, started)| self.keep(started));
         ended.and(healed)
     }
 
-    async fn inject_all(&self, say: &Say<'_>) -> Result<()> {
+    async fn inject_all(&self) -> Result<()> {
         self.take_census().await;
         let mut healed = self.epoch;
         for round in self.plan.scenario.steps.chunk_by(|_, next| next.beside) {
             // The time of the recovery counts towards the next pause.
             let spent = healed.elapsed().min(round[0].after);
             let pause = |index: usize| round[..=index].iter().map(|step| step.after).sum::<Duration>() - spent;
-            let made = join_all(round.iter().enumerate().map(|(index, step)| self.inject(step, pause(index), say)));
+            let made = join_all(round.iter().enumerate().map(|(index, step)| self.inject(step, pause(index))));
             let made: Vec<Option<Injected>> = made.await.into_iter().collect::<Result<_>>()?;
             let mut made: Vec<Injected> = made.into_iter().flatten().collect();
             healed = Instant::now();
-            let recovered = if self.serves_again(&made, say).await { self.recovered().await } else { None };
-            let recovered = if recovered.is_some() && self.await_statuses(say).await { recovered } else { None };
+            let recovered = if self.serves_again(&made).await { self.recovered().await } else { None };
+            let recovered = if recovered.is_some() && self.await_statuses().await { recovered } else { None };
             for one in &mut made {
                 one.recovered = recovered;
                 let told = outcome(&one.proof, recovered.map(|at| at.saturating_duration_since(one.healed)));
                 let which = if round.len() > 1 { format!("{}: ", one.planned.fault.name) } else { String::new() };
-                say.borrow_mut()(&format!("          {which}{told}"));
+                self.say(&format!("          {which}{told}"));
             }
             self.done.lock().injected.extend(made);
             if self.stop.is_cancelled() {
@@ -165,23 +171,23 @@ impl<'a> Driver<'a> {
     }
 
     /// Injects one fault after a pause, and heals it; nothing, when the run is told to end before that.
-    pub(super) async fn inject(&self, step: &Step, pause: Duration, say: &Say<'_>) -> Result<Option<Injected>> {
+    pub(super) async fn inject(&self, step: &Step, pause: Duration) -> Result<Option<Injected>> {
         let (planned, fault) = (step.planned(), step.fault);
         let failed = || format!("{} failed", fault.name);
         tokio::select! { () = sleep(pause) => {}, () = self.stop.cancelled() => return Ok(None) }
         self.await_census(step).await;
         if let Some(kind) = fault.of_pods() {
-            return self.inject_into_pods(step, kind, say).await.map(Some).with_context(failed);
+            return self.inject_into_pods(step, kind).await.map(Some).with_context(failed);
         }
         let named = OptionFuture::from(step.victim.as_ref().map(|victim| self.hosts(victim, planned.pick))).await;
         let named = named.transpose().with_context(failed)?.unwrap_or_default();
         let Some((hosts, leader, term)) = self.choose(fault, &named, planned.pick).await? else { return Ok(None) };
         let injected = match (fault.second(), fault.load()) {
-            _ if fault.action == Action::Delay => self.delay(step, hosts, leader, say).await,
-            _ if fault.action == Action::Drain => self.drain(step, hosts, leader, say).await,
-            (Some(second), _) => self.inject_pair(planned, second, (hosts, leader), say).await,
-            (_, Some(load)) => self.inject_overload(planned, load, leader, say).await,
-            _ => self.inject_into_hosts(planned, (hosts, leader, term), say).await,
+            _ if fault.action == Action::Delay => self.delay(step, hosts, leader).await,
+            _ if fault.action == Action::Drain => self.drain(step, hosts, leader).await,
+            (Some(second), _) => self.inject_pair(planned, second, (hosts, leader)).await,
+            (_, Some(load)) => self.inject_overload(planned, load, leader).await,
+            _ => self.inject_into_hosts(planned, (hosts, leader, term)).await,
         };
         injected.map(Some).with_context(failed)
     }
@@ -190,7 +196,6 @@ impl<'a> Driver<'a> {
         &self,
         planned: Planned,
         (hosts, leader, term): (Vec<String>, String, u64),
-        say: &Say<'_>,
     ) -> Result<Injected> {
         let Planned { fault, lasts, pick, .. } = planned;
         let mut injection = Injection::prepare(self.cluster, fault, hosts.clone(), lasts, pick).await?;
@@ -202,11 +207,10 @@ impl<'a> Driver<'a> {
         }
         let began = Instant::now();
         injection.inject(self.cluster, &self.session.access).await?;
-        self.announce(fault, &hosts, began, role, say);
+        self.announce(fault, &hosts, began, role);
         let cut = fault.cut().filter(|_| self.plan.scenario.promises);
         let user = cut.map(|_| User::start(self.session, self.cluster, self.done.lock().injected.len()));
         let proof = self.observe(&mut injection, began, (&leader, term), lasts).await;
-        let proof = proof.map_err(|why| format!("{why:#}"));
         let now_leads = self.observer.leader_name();
         self.keep(injection.heal(self.cluster)?);
         self.done.lock().taken.retain(|host| !hosts.contains(host));
@@ -220,9 +224,9 @@ impl<'a> Driver<'a> {
     }
 
     /// Says that a fault is in place.
-    fn announce(&self, fault: &Fault, victims: &[String], began: Instant, role: &str, say: &Say<'_>) {
+    fn announce(&self, fault: &Fault, victims: &[String], began: Instant, role: &str) {
         let at = (began - self.epoch).as_secs_f64();
-        say.borrow_mut()(&match self.output {
+        self.say(&match self.output {
             Output::Table => format!("{at:>6.1} s  {} of {}{role}", fault.name, abridged(victims)),
             Output::Json => begun(fault, victims),
         });
@@ -266,9 +270,9 @@ impl<'a> Driver<'a> {
                 turns.extend(hosts.iter().cloned());
                 hosts
             }
-            (Target::Holder(entry), _) => vec![self.traffic?.holder(self.cluster, entry)?],
+            (Target::Holder(entry), _) => vec![self.traffic.as_ref()?.holder(self.cluster, entry)?],
             (Target::Majority, _) if self.machines.is_some() => {
-                self.machines?.sparing_clients(of(Target::Majority, &done.taken)?)
+                self.machines.as_ref()?.sparing_clients(of(Target::Majority, &done.taken)?)
             }
             (target, _) => of(target, &done.taken)?,
         };
@@ -292,7 +296,7 @@ impl<'a> Driver<'a> {
     ) -> Result<String> {
         let until = tokio::time::Instant::from_std(began + lasts);
         let work = async {
-            match (injection.fault.action, self.traffic) {
+            match (injection.fault.action, &self.traffic) {
                 (Action::Upgrade, _) => self.upgrade(&injection.hosts).await.map(Some),
                 (Action::Disaster(disaster), _) => self.strike(disaster, injection, lasts).await.map(Some),
                 (Action::RollBackend, Some(traffic)) => traffic.roll(self.session).await.map(Some),
@@ -303,7 +307,7 @@ impl<'a> Driver<'a> {
         let told = tokio::select! { told = work => told?, () = self.stop.cancelled() => None };
         let unseated = self.unseated(injection, began, leader, term).await?;
         let mut proof = told.map_or_else(|| injection.proof(self.cluster), Ok)?;
-        if let Some(machines) = self.machines {
+        if let Some(machines) = &self.machines {
             let avoided =
                 machines.outlast(injection.fault, &injection.hosts, began, self.plan.scenario.limits.application);
             if let Some(avoided) = self.stop.run_until_cancelled(avoided).await {
@@ -364,26 +368,26 @@ impl<'a> Driver<'a> {
     }
 
     /// Waits for the pods that a fault has ended: the next fault would otherwise hit the only ones that serve.
-    async fn serves_again(&self, made: &[Injected], say: &Say<'_>) -> bool {
+    async fn serves_again(&self, made: &[Injected]) -> bool {
         let settle = async {
             let harmful = made.iter().find(|one| one.pair.is_some() || one.power_cut().is_some());
-            if let Some((applications, one)) = self.applications.zip(harmful) {
+            if let Some((applications, one)) = self.applications.as_ref().zip(harmful) {
                 applications.settle(self.session, one.healed).await?;
             }
-            if let Some((traffic, cut)) = self.traffic.zip(made.iter().find_map(Injected::power_cut)) {
+            if let Some((traffic, cut)) = self.traffic.as_ref().zip(made.iter().find_map(Injected::power_cut)) {
                 let at = jiff::Timestamp::now().checked_sub(cut.from.elapsed()).unwrap_or_default();
                 traffic.settle(self.session, cut.hosts, at).await?;
             }
-            if let Some((machines, one)) = self.machines.zip(made.first()) {
+            if let Some((machines, one)) = self.machines.as_ref().zip(made.first()) {
                 machines.settle(self.session, one.healed).await?;
             }
-            if let Some((canaries, healed)) = self.canaries.zip(made.iter().map(|one| one.healed).max()) {
+            if let Some((canaries, healed)) = self.canaries.as_ref().zip(made.iter().map(|one| one.healed).max()) {
                 canaries.settle(self.session, self.cluster, healed).await?;
             }
             anyhow::Ok(())
         };
         let Some(Err(why)) = self.stop.run_until_cancelled(settle).await else { return true };
-        say.borrow_mut()(&format!("          {why:#}"));
+        self.say(&format!("          {why:#}"));
         false
     }
 

@@ -1,6 +1,6 @@
 //! Single faults: a scenario of one step, or a fault of a host that lasts until `kontiki chaos heal`.
 
-use std::{cell::RefCell, path::Path, time::Duration};
+use std::{path::Path, time::Duration};
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use kontiki_access::{
@@ -118,12 +118,13 @@ pub(crate) async fn timed(
     let _guard = Guard::start(&cluster, Some(std::process::id()))?;
     let session = Session::open(&cluster, 0).await?;
     let observer = session.observe(&cluster);
-    let driver = Driver { output: args.output, ..Driver::new(&cluster, &session, &observer, &plan).await? };
-    let injected = driver.inject(&plan.scenario.steps[0], Duration::ZERO, &RefCell::new(&mut *say)).await?;
+    let mut driver = Driver::new(&cluster, &session, &observer, &plan, say).await?;
+    driver.output = args.output;
+    let injected = driver.inject(&plan.scenario.steps[0], Duration::ZERO).await?;
     let injected = injected.context("it was interrupted")?;
     match args.output {
-        Output::Json => say(&injected.json().to_string()),
-        Output::Table => injected.proof.iter().for_each(|proof| say(&format!("The fault has ended: {proof}."))),
+        Output::Json => driver.say(&injected.json().to_string()),
+        Output::Table => injected.proof.iter().for_each(|proof| driver.say(&format!("The fault has ended: {proof}."))),
     }
     injected.proof.map(drop).map_err(|why| anyhow!("the fault had no effect: {why}"))
 }

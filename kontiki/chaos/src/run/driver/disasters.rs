@@ -48,7 +48,7 @@ impl Driver<'_> {
         self.power_off(&injection.hosts)?;
         self.boot(&injection.hosts)?;
         if self.recovered().await.is_none() {
-            let machines = self.machines.context("the run has no clients at its machines")?;
+            let machines = self.machines.as_ref().context("the run has no clients at its machines")?;
             machines.complain("the masters did not recover until the bits were flipped back".into());
             self.power_off(&injection.hosts)?;
         }

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use futures_util::future::join_all;
 use tokio::time::sleep_until;
 
-use super::{Driver, Say};
+use super::Driver;
 use crate::{
     faults::{
         cuts::Direction,
@@ -19,13 +19,7 @@ use crate::{
 };
 
 impl Driver<'_> {
-    pub(super) async fn delay(
-        &self,
-        step: &Step,
-        hosts: Vec<String>,
-        leader: String,
-        say: &Say<'_>,
-    ) -> Result<Injected> {
+    pub(super) async fn delay(&self, step: &Step, hosts: Vec<String>, leader: String) -> Result<Injected> {
         let netem = step.with.queue().and_then(|words| Netem::parse(&words)).context("it has no delay")?;
         let sides = [("POSTROUTING -o eth0", Direction::In), ("PREROUTING -i eth0", Direction::Out)];
         let sides = sides.into_iter().filter(|(_, spared_by)| *spared_by != step.with.direction());
@@ -40,7 +34,7 @@ impl Driver<'_> {
         record::add(self.cluster, &undo)?;
         let lines = hosts.iter().map(|host| Line::start(self.cluster, host, id, netem, &rules, &[]));
         let mut lines = lines.collect::<Result<Vec<_>>>()?;
-        self.announce(step.fault, &hosts, began, "", say);
+        self.announce(step.fault, &hosts, began, "");
         self.outlast(step, began).await;
 
         let proofs = hosts.iter().zip(&mut lines).map(|(host, line)| {
@@ -52,20 +46,14 @@ impl Driver<'_> {
         self.heal_hosts(step, (hosts, leader), began, &undo, proof)
     }
 
-    pub(super) async fn drain(
-        &self,
-        step: &Step,
-        hosts: Vec<String>,
-        leader: String,
-        say: &Say<'_>,
-    ) -> Result<Injected> {
+    pub(super) async fn drain(&self, step: &Step, hosts: Vec<String>, leader: String) -> Result<Injected> {
         let kube = &self.session.kube;
         let began = Instant::now();
         let mut undo = Vec::new();
         for host in &hosts {
             undo.extend(drain::cordon(self.cluster, kube, host).await?);
         }
-        self.announce(step.fault, &hosts, began, "", say);
+        self.announce(step.fault, &hosts, began, "");
 
         let evictions = join_all(hosts.iter().map(|host| drain::evict_all(kube, host)));
         let proofs = self.stop.run_until_cancelled(evictions).await.context("it was interrupted");
@@ -89,7 +77,7 @@ impl Driver<'_> {
         record::heal_one(self.cluster, undo)?;
         self.done.lock().taken.retain(|host| !hosts.contains(host));
 
-        let proof = proofs.map(|all| all.join("; ")).map_err(|why| format!("{why:#}"));
+        let proof = proofs.map(|all| all.join("; "));
         Ok(Injected::healed_now(step.planned(), hosts, began, proof, leaders))
     }
 }

@@ -7,7 +7,7 @@ use kontiki_host::process::Process;
 use nix::sys::signal::Signal;
 use tokio::time::sleep;
 
-use super::{Driver, Say};
+use super::Driver;
 use crate::{
     clients::applications::{Applications, Role, Way},
     faults::{
@@ -31,15 +31,14 @@ impl Driver<'_> {
         planned: Planned,
         second: Second,
         (masters, leader): (Vec<String>, String),
-        say: &Say<'_>,
     ) -> Result<Injected> {
         let Planned { fault, lasts, pick, .. } = planned;
-        let applications = self.applications.context("the run has no applications")?;
+        let applications = self.applications.as_ref().context("the run has no applications")?;
         let worker = self.victim_of(applications, second, pick).await?;
         let has_proxy = applications.hosts_of(Role::Proxy).contains(&worker);
         let mut injection = Injection::prepare(self.cluster, fault, masters.clone(), lasts, pick).await?;
         let at = self.epoch.elapsed().as_secs_f64();
-        say.borrow_mut()(&format!("{at:>6.1} s  {} of {} and {worker}", fault.name, masters.join(", ")));
+        self.say(&format!("{at:>6.1} s  {} of {} and {worker}", fault.name, masters.join(", ")));
         let began = Instant::now();
         if second != Second::Replaced {
             injection.inject(self.cluster, &self.session.access).await?;
@@ -68,8 +67,7 @@ impl Driver<'_> {
         let proof = injection.proof(self.cluster).and_then(|masters| Ok(format!("{masters}; {}; {told}", effect?)));
         self.keep(injection.heal(self.cluster)?);
         self.done.lock().taken.clear();
-        let (pair, proof) =
-            (Some(Pair { second, worker, hit, undone, served }), proof.map_err(|why| format!("{why:#}")));
+        let pair = Some(Pair { second, worker, hit, undone, served });
         Ok(Injected { pair, ..Injected::healed_now(planned, masters, began, proof, (leader, None)) })
     }
 

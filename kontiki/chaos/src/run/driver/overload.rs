@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use kontiki_host::process::Process;
 use tokio::time::sleep;
 
-use super::{Driver, Say};
+use super::Driver;
 use crate::{
     clients::{rollout, tenant::Tenant},
     faults::{
@@ -56,13 +56,7 @@ impl Vitals {
 
 impl Driver<'_> {
     /// Injects an overload, and heals it.
-    pub(super) async fn inject_overload(
-        &self,
-        planned: Planned,
-        load: Load,
-        leader: String,
-        say: &Say<'_>,
-    ) -> Result<Injected> {
+    pub(super) async fn inject_overload(&self, planned: Planned, load: Load, leader: String) -> Result<Injected> {
         let Planned { fault, lasts, .. } = planned;
         let namespace = format!("{}-{}", self.session.place.namespace, fault.name);
         rollout::prepare(self.session).await.context("the run's own Deployment does not start")?;
@@ -72,7 +66,7 @@ impl Driver<'_> {
         record::add(self.cluster, &[starts.as_slice(), &deletion].concat())?;
         let tenant = Tenant::admit(self.session, &namespace, load, lasts).await?;
         let at = self.epoch.elapsed().as_secs_f64();
-        say.borrow_mut()(&format!("{at:>6.1} s  {} for {} s, in {namespace}", fault.name, lasts.as_secs()));
+        self.say(&format!("{at:>6.1} s  {} for {} s, in {namespace}", fault.name, lasts.as_secs()));
 
         let (began, mut rollouts) = (Instant::now(), Vec::new());
         let mut tasks = tenant.start().await?;
@@ -82,12 +76,12 @@ impl Driver<'_> {
         let dead = vitals.dead();
         if !dead.is_empty() {
             // Said at once, because a cluster that does not start again gets no verdict.
-            say.borrow_mut()(&format!("          DIED after {} s: {}", (ended - began).as_secs(), dead.join(", ")));
+            self.say(&format!("          DIED after {} s: {}", (ended - began).as_secs(), dead.join(", ")));
             self.keep(record::restart(self.cluster, &starts)?);
         }
 
         let text = |why: anyhow::Error| format!("{why:#}");
-        let proof = tenant.proof(self.session).await.map_err(text);
+        let proof = tenant.proof(self.session).await;
         let read_back = tenant.read_back(self.session).await.map_err(text);
         record::heal_one(self.cluster, &deletion)?;
         let removal = self.stop.run_until_cancelled(self.removed(&namespace, lasts + REMOVAL_TIMEOUT));

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use tokio::{task::spawn_blocking, time::timeout};
 
-use super::{Driver, Say};
+use super::Driver;
 use crate::{
     api::until,
     clients::probes::shell,
@@ -19,7 +19,7 @@ use crate::{
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Driver<'_> {
-    pub(super) async fn inject_into_pods(&self, step: &Step, kind: PodFault, say: &Say<'_>) -> Result<Injected> {
+    pub(super) async fn inject_into_pods(&self, step: &Step, kind: PodFault) -> Result<Injected> {
         let (planned, victim) = (step.planned(), step.victim.as_ref().context("it has no victim")?);
         let victims = self.pods(victim, &self.names(victim).await?, planned.pick).await.context("victim")?;
         let peers = match &step.with.peers {
@@ -35,7 +35,7 @@ impl Driver<'_> {
         let before = leader().unwrap_or_else(|| "nobody".into());
         let mut injection =
             PodInjection::inject((self.cluster, &self.session.kube), (step, kind), victims, &peers).await?;
-        self.announce(step.fault, &names, began, "", say);
+        self.announce(step.fault, &names, began, "");
         if let Some(Ok(failed)) = self.stop.run_until_cancelled(timeout(planned.lasts, injection.sustain())).await {
             failed?;
         }
@@ -44,7 +44,6 @@ impl Driver<'_> {
         } else {
             injection.proof().await
         };
-        let proof = proof.map_err(|why| format!("{why:#}"));
         for pod in injection.victims.iter().filter(|_| proof.is_ok()) {
             match kind {
                 PodFault::Crash | PodFault::Failure => self.note_ended(pod, pod.running_ids(&step.with.containers)),

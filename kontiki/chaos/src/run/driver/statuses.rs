@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use apimachinery::view::{UnstructuredList, View as _, apps::v1};
 use tokio::time::timeout;
 
-use super::{Driver, PAUSE, RECOVERY_TIMEOUT, Say};
+use super::{Driver, PAUSE, RECOVERY_TIMEOUT};
 use crate::{
     api::{get, retry},
     faults::pods::Pod,
@@ -48,7 +48,7 @@ impl Driver<'_> {
     }
 
     /// False if that takes too long.
-    pub(super) async fn await_statuses(&self, say: &Say<'_>) -> bool {
+    pub(super) async fn await_statuses(&self) -> bool {
         let ended = std::mem::take(&mut self.done.lock().ended);
         let are_current = async || {
             for namespace in &ended.namespaces {
@@ -59,7 +59,7 @@ impl Driver<'_> {
         let Some(Err(why)) = self.stop.run_until_cancelled(retry(RECOVERY_TIMEOUT, PAUSE, are_current)).await else {
             return true;
         };
-        say.borrow_mut()(&format!("          {why:#}"));
+        self.say(&format!("          {why:#}"));
         false
     }
 }
