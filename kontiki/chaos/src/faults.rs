@@ -169,6 +169,11 @@ pub(crate) enum Lost {
 }
 
 impl Fault {
+    /// Marks a fault after which another master must lead.
+    const fn unseating(self) -> Self {
+        Self { unseats: true, ..self }
+    }
+
     /// How many masters a cluster needs so that this fault can be made.
     pub(crate) fn masters_min(&self) -> usize {
         match (self.target, self.action) {
@@ -244,69 +249,66 @@ impl Fault {
     }
 }
 
-const fn fault(
-    name: &'static str,
-    about: &'static str,
-    target: Target,
-    action: Action,
-    lasts_ms: u64,
-    unseats: bool,
-) -> Fault {
-    Fault { name, about, target, action, lasts: Duration::from_millis(lasts_ms), unseats }
+const fn fault(name: &'static str, about: &'static str, target: Target, action: Action, lasts_ms: u64) -> Fault {
+    Fault { name, about, target, action, lasts: Duration::from_millis(lasts_ms), unseats: false }
+}
+
+const fn of_pods(name: &'static str, about: &'static str, kind: PodFault, lasts_ms: u64) -> Fault {
+    fault(name, about, Target::Nodes, Action::Pod(kind), lasts_ms)
 }
 
 /// The faults of `--faults all`, by name. The others of [`named`] are asked for separately.
 #[rustfmt::skip]
 pub(crate) const ALL: &[Fault] = &[
-    fault("agent-kill", "kill -9 the agent of a worker; its pods must keep running", Target::Worker, Action::Kill, 2500, false),
-    fault("agent-pause", "pause the agent of a worker briefly (SIGSTOP); its pods must keep running", Target::Worker, Action::Pause, 3000, false),
-    fault("clock-jump", "set the clock of the leader ahead by up to an hour, then behind by as much", Target::Leader, Action::Clock(Moved::Jumps), 5000, false),
-    fault("clock-jump-worker", "set the clock of a worker ahead by up to an hour, then behind by as much", Target::Worker, Action::Clock(Moved::Jumps), 10_000, false),
-    fault("clock-skew", "skew the clocks of all hosts, by up to an hour between any two", Target::Every, Action::Clock(Moved::Apart), 6000, false),
-    fault("clock-strobe", "move the clock of a master back and forth every half second", Target::Master, Action::Clock(Moved::Strobes), 4000, false),
-    fault("flap", "take the network link of a master down and up every half second", Target::Master, Action::Flap, 4000, false),
-    fault("kill-all", "kill -9 all masters at once, and restart them", Target::Masters, Action::Kill, 1000, false),
-    fault("kill-follower", "kill -9 a follower", Target::Follower, Action::Kill, 2500, false),
-    fault("kill-leader", "kill -9 the leader", Target::Leader, Action::Kill, 2500, true),
-    fault("kill-majority", "kill -9 the leader and as many others as make a majority", Target::Majority, Action::Kill, 1500, false),
-    fault("limit-descriptors", "exhaust the file descriptors of a master briefly", Target::Master, Action::LimitDescriptors, 3000, false),
-    fault("limit-memory", "limit the leader's memory, so that the kernel kills it (OOM)", Target::Leader, Action::LimitMemory, 2500, true),
-    fault("lossy-link", "drop one packet in five of a master, both ways", Target::Master, Action::Filter(Lost::Some(20)), 4000, false),
-    fault("one-way", "drop all packets to the leader, but none from it", Target::Leader, Action::Filter(Lost::Incoming), 3000, false),
-    fault("partial-partition", "partition the leader from one follower; the others reach both", Target::Leader, Action::Filter(Lost::WithOneMaster), 3000, false),
-    fault("partition", "partition a follower from the network", Target::Follower, Action::Filter(Lost::All), 3000, false),
-    fault("partition-leader", "partition the leader from the network", Target::Leader, Action::Filter(Lost::All), 3000, true),
-    fault("partition-worker", "partition a worker from the network briefly; its pods must keep running", Target::Worker, Action::Filter(Lost::All), 3000, false),
-    fault("pause", "pause a master for longer than the leader lease (SIGSTOP)", Target::Master, Action::Pause, 3000, false),
-    fault("pause-leader", "pause the leader for longer than its lease (SIGSTOP)", Target::Leader, Action::Pause, 3000, true),
-    fault("reboot-worker", "cut the power of a worker; it restarts, and its pods run again", Target::Worker, Action::PowerOff, 2500, false),
-    fault("rolling-upgrade", "restart every process with another binary, one at a time, the leader after the other masters", Target::Each, Action::Upgrade, 5000, true),
-    fault("slow-disk", "limit the leader's disk to four writes a second", Target::Leader, Action::SlowDisk(4), 5000, false),
-    fault("slow-link", "limit the link of a master to 1 Mbit/s, with up to 300 ms of queue", Target::Master, Action::Slow, 4000, false),
-    fault("stop-leader", "shut the leader down gracefully (SIGTERM); it transfers leadership first", Target::Leader, Action::Stop, 2500, true),
-    fault("transfer-leader", "ask the leader to transfer leadership to another master", Target::Leader, Action::Transfer, 1000, true),
+    fault("agent-kill", "kill -9 the agent of a worker; its pods must keep running", Target::Worker, Action::Kill, 2500),
+    fault("agent-pause", "pause the agent of a worker briefly (SIGSTOP); its pods must keep running", Target::Worker, Action::Pause, 3000),
+    fault("clock-jump", "set the clock of the leader ahead by up to an hour, then behind by as much", Target::Leader, Action::Clock(Moved::Jumps), 5000),
+    fault("clock-jump-worker", "set the clock of a worker ahead by up to an hour, then behind by as much", Target::Worker, Action::Clock(Moved::Jumps), 10_000),
+    fault("clock-skew", "skew the clocks of all hosts, by up to an hour between any two", Target::Every, Action::Clock(Moved::Apart), 6000),
+    fault("clock-strobe", "move the clock of a master back and forth every half second", Target::Master, Action::Clock(Moved::Strobes), 4000),
+    fault("flap", "take the network link of a master down and up every half second", Target::Master, Action::Flap, 4000),
+    fault("kill-all", "kill -9 all masters at once, and restart them", Target::Masters, Action::Kill, 1000),
+    fault("kill-follower", "kill -9 a follower", Target::Follower, Action::Kill, 2500),
+    fault("kill-leader", "kill -9 the leader", Target::Leader, Action::Kill, 2500).unseating(),
+    fault("kill-majority", "kill -9 the leader and as many others as make a majority", Target::Majority, Action::Kill, 1500),
+    fault("limit-descriptors", "exhaust the file descriptors of a master briefly", Target::Master, Action::LimitDescriptors, 3000),
+    fault("limit-memory", "limit the leader's memory, so that the kernel kills it (OOM)", Target::Leader, Action::LimitMemory, 2500).unseating(),
+    fault("lossy-link", "drop one packet in five of a master, both ways", Target::Master, Action::Filter(Lost::Some(20)), 4000),
+    fault("one-way", "drop all packets to the leader, but none from it", Target::Leader, Action::Filter(Lost::Incoming), 3000),
+    fault("partial-partition", "partition the leader from one follower; the others reach both", Target::Leader, Action::Filter(Lost::WithOneMaster), 3000),
+    fault("partition", "partition a follower from the network", Target::Follower, Action::Filter(Lost::All), 3000),
+    fault("partition-leader", "partition the leader from the network", Target::Leader, Action::Filter(Lost::All), 3000).unseating(),
+    fault("partition-worker", "partition a worker from the network briefly; its pods must keep running", Target::Worker, Action::Filter(Lost::All), 3000),
+    fault("pause", "pause a master for longer than the leader lease (SIGSTOP)", Target::Master, Action::Pause, 3000),
+    fault("pause-leader", "pause the leader for longer than its lease (SIGSTOP)", Target::Leader, Action::Pause, 3000).unseating(),
+    fault("reboot-worker", "cut the power of a worker; it restarts, and its pods run again", Target::Worker, Action::PowerOff, 2500),
+    fault("rolling-upgrade", "restart every process with another binary, one at a time, the leader after the other masters", Target::Each, Action::Upgrade, 5000).unseating(),
+    fault("slow-disk", "limit the leader's disk to four writes a second", Target::Leader, Action::SlowDisk(4), 5000),
+    fault("slow-link", "limit the link of a master to 1 Mbit/s, with up to 300 ms of queue", Target::Master, Action::Slow, 4000),
+    fault("stop-leader", "shut the leader down gracefully (SIGTERM); it transfers leadership first", Target::Leader, Action::Stop, 2500).unseating(),
+    fault("transfer-leader", "ask the leader to transfer leadership to another master", Target::Leader, Action::Transfer, 1000).unseating(),
 ];
 
 /// The faults that hit only a victim that is named.
 #[rustfmt::skip]
 pub(crate) const BY_VICTIM: &[Fault] = &[
-    fault("container-kill", "kill -9 the containers of pods; they restart in place", Target::Nodes, Action::Pod(PodFault::Crash), 1000, false),
-    fault("cut", "unplug a host from the network", Target::Master, Action::Unplug, 10_000, false),
-    fault("delay", "delay the packets of a host", Target::Master, Action::Delay, 10_000, false),
-    fault("dns-error", "turn the DNS responses to pods into SERVFAIL", Target::Nodes, Action::Pod(PodFault::DnsError), 10_000, false),
-    fault("drain", "cordon a node and evict its pods, within their disruption budgets", Target::Worker, Action::Drain, 10_000, false),
-    fault("kill", "kill -9 a master's server or a worker's agent", Target::Master, Action::Kill, 10_000, false),
-    fault("pod-delay", "delay the packets between pods and their peers", Target::Nodes, Action::Pod(PodFault::Delay), 10_000, false),
-    fault("pod-failure", "kill -9 the containers of pods whenever they start", Target::Nodes, Action::Pod(PodFault::Failure), 10_000, false),
-    fault("pod-kill", "delete pods", Target::Nodes, Action::Pod(PodFault::Delete), 1000, false),
-    fault("pod-loss", "drop a share of the packets between pods and their peers", Target::Nodes, Action::Pod(PodFault::Loss), 10_000, false),
-    fault("pod-partition", "drop all packets between pods and their peers", Target::Nodes, Action::Pod(PodFault::Partition), 10_000, false),
-    fault("pod-pause", "pause the containers of pods (SIGSTOP)", Target::Nodes, Action::Pod(PodFault::Pause), 10_000, false),
-    fault("pod-slow", "limit the bandwidth between pods and their peers", Target::Nodes, Action::Pod(PodFault::Slow), 10_000, false),
-    fault("pod-stress", "use up the CPU time, memory or disk writes of pods", Target::Nodes, Action::Pod(PodFault::Stress), 10_000, false),
-    fault("power-off", "cut the power of a host; its volumes lose what was not flushed", Target::Master, Action::PowerOff, 10_000, false),
-    fault("rolling-restart", "restart the workloads of pods, as `kubectl rollout restart` does", Target::Nodes, Action::Pod(PodFault::Restart), 1000, false),
-    fault("volume-full", "fill the local volumes of pods", Target::Nodes, Action::Pod(PodFault::VolumeFull), 10_000, false),
+    of_pods("container-kill", "kill -9 the containers of pods; they restart in place", PodFault::Crash, 1000),
+    fault("cut", "unplug a host from the network", Target::Master, Action::Unplug, 10_000),
+    fault("delay", "delay the packets of a host", Target::Master, Action::Delay, 10_000),
+    of_pods("dns-error", "turn the DNS responses to pods into SERVFAIL", PodFault::DnsError, 10_000),
+    fault("drain", "cordon a node and evict its pods, within their disruption budgets", Target::Worker, Action::Drain, 10_000),
+    fault("kill", "kill -9 a master's server or a worker's agent", Target::Master, Action::Kill, 10_000),
+    of_pods("pod-delay", "delay the packets between pods and their peers", PodFault::Delay, 10_000),
+    of_pods("pod-failure", "kill -9 the containers of pods whenever they start", PodFault::Failure, 10_000),
+    of_pods("pod-kill", "delete pods", PodFault::Delete, 1000),
+    of_pods("pod-loss", "drop a share of the packets between pods and their peers", PodFault::Loss, 10_000),
+    of_pods("pod-partition", "drop all packets between pods and their peers", PodFault::Partition, 10_000),
+    of_pods("pod-pause", "pause the containers of pods (SIGSTOP)", PodFault::Pause, 10_000),
+    of_pods("pod-slow", "limit the bandwidth between pods and their peers", PodFault::Slow, 10_000),
+    of_pods("pod-stress", "use up the CPU time, memory or disk writes of pods", PodFault::Stress, 10_000),
+    fault("power-off", "cut the power of a host; its volumes lose what was not flushed", Target::Master, Action::PowerOff, 10_000),
+    of_pods("rolling-restart", "restart the workloads of pods, as `kubectl rollout restart` does", PodFault::Restart, 1000),
+    of_pods("volume-full", "fill the local volumes of pods", PodFault::VolumeFull, 10_000),
 ];
 
 /// What a run injects when nothing else is said.

@@ -30,9 +30,9 @@ pub(crate) enum Disaster {
 
 #[rustfmt::skip]
 pub(crate) const ALL: &[Fault] = &[
-    fault("machines-bit-flip", "flip a different bit in every master's log, and later reboot all machines", Target::Masters, Action::Disaster(Disaster::BitFlip), 10_000, false),
-    fault("machines-boot-in-1970", "boot all machines with their clocks in 1970, and then set the clocks", Target::Masters, Action::Disaster(Disaster::BootIn1970), 8000, false),
-    fault("machines-old-snapshot", "let a master vote from an older copy of its disk; this loses acknowledged writes", Target::Masters, Action::Disaster(Disaster::OldSnapshot), 3000, false),
+    fault("machines-bit-flip", "flip a different bit in every master's log, and later reboot all machines", Target::Masters, Action::Disaster(Disaster::BitFlip), 10_000),
+    fault("machines-boot-in-1970", "boot all machines with their clocks in 1970, and then set the clocks", Target::Masters, Action::Disaster(Disaster::BootIn1970), 8000),
+    fault("machines-old-snapshot", "let a master vote from an older copy of its disk; this loses acknowledged writes", Target::Masters, Action::Disaster(Disaster::OldSnapshot), 3000),
 ];
 
 impl Fault {

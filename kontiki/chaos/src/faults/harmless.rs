@@ -19,25 +19,25 @@ const PROBE_PORT: u16 = 33436;
 
 #[rustfmt::skip]
 pub(crate) const AGENT_KILL: Fault =
-    fault("harmless-agent-kill", "kill -9 the agent of a machine for 45 s; its pods must serve every request", Target::EachMaster, Action::Kill, 45_000, false);
+    fault("harmless-agent-kill", "kill -9 the agent of a machine for 45 s; its pods must serve every request", Target::EachMaster, Action::Kill, 45_000);
 #[rustfmt::skip]
 const AGENT_PAUSE: Fault =
-    fault("harmless-agent-pause", "pause the agent of a machine for 45 s; its pods must serve every request", Target::EachMaster, Action::Pause, 45_000, false);
+    fault("harmless-agent-pause", "pause the agent of a machine for 45 s; its pods must serve every request", Target::EachMaster, Action::Pause, 45_000);
 /// The only one of them after which its victim counts as lost.
 #[rustfmt::skip]
 pub(crate) const LONG_CUT: Fault =
-    fault("harmless-long-cut", "unplug a machine for 90 s; no claim may get two writers, and no pod that cannot move may restart", Target::EachMaster, Action::Unplug, 90_000, false);
+    fault("harmless-long-cut", "unplug a machine for 90 s; no claim may get two writers, and no pod that cannot move may restart", Target::EachMaster, Action::Unplug, 90_000);
 
 #[rustfmt::skip]
 pub(crate) const ALL: &[Fault] = &[
     AGENT_KILL,
     AGENT_PAUSE,
-    fault("harmless-firewall", "drop the nodes' probes at a machine for 45 s; its pods must serve every request", Target::EachMaster, Action::DropProbes, 45_000, false),
-    fault("harmless-link", "unplug a machine for 8 s; every connection and pod must survive", Target::EachMaster, Action::Unplug, 8000, false),
+    fault("harmless-firewall", "drop the nodes' probes at a machine for 45 s; its pods must serve every request", Target::EachMaster, Action::DropProbes, 45_000),
+    fault("harmless-link", "unplug a machine for 8 s; every connection and pod must survive", Target::EachMaster, Action::Unplug, 8000),
     LONG_CUT,
-    fault("harmless-machine-pause", "pause a whole machine for 8 s; every connection and pod must survive", Target::EachMaster, Action::Freeze, 8000, false),
-    fault("harmless-master-pause", "pause the master of a machine for 4 s; every connection must survive", Target::EachMaster, Action::Pause, 4000, false),
-    fault("harmless-switch", "unplug all machines for 8 s; every connection and pod must survive", Target::Masters, Action::Unplug, 8000, false),
+    fault("harmless-machine-pause", "pause a whole machine for 8 s; every connection and pod must survive", Target::EachMaster, Action::Freeze, 8000),
+    fault("harmless-master-pause", "pause the master of a machine for 4 s; every connection must survive", Target::EachMaster, Action::Pause, 4000),
+    fault("harmless-switch", "unplug all machines for 8 s; every connection and pod must survive", Target::Masters, Action::Unplug, 8000),
 ];
 
 impl Fault {

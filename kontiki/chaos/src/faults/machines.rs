@@ -16,17 +16,17 @@ const THREADS_PER_CORE: usize = 2;
 /// A node is NotReady after 10 s. So a machine returns before the API has missed it in one fault, and afterwards in another.
 #[rustfmt::skip]
 pub(crate) const ALL: &[Fault] = &[
-    fault("machine-cut", "cut each machine in turn from the other machines, but not from clients", Target::EachMaster, Action::Isolate, 14_000, false),
-    fault("machine-majority-off", "cut the power of a majority of the machines, and boot them", Target::Majority, Action::PowerOff, 3000, false),
-    fault("machine-off", "cut the power of each machine in turn for longer than its node's lease, and boot it", Target::EachMaster, Action::PowerOff, 14_000, false),
-    fault("machine-reboot", "cut the power of each machine in turn briefly, and boot it", Target::EachMaster, Action::PowerOff, 3000, false),
-    fault("machine-upgrade", "restart the master and the agent of each machine in turn gracefully, with another binary", Target::EachMaster, Action::Upgrade, 3000, false),
+    fault("machine-cut", "cut each machine in turn from the other machines, but not from clients", Target::EachMaster, Action::Isolate, 14_000),
+    fault("machine-majority-off", "cut the power of a majority of the machines, and boot them", Target::Majority, Action::PowerOff, 3000),
+    fault("machine-off", "cut the power of each machine in turn for longer than its node's lease, and boot it", Target::EachMaster, Action::PowerOff, 14_000),
+    fault("machine-reboot", "cut the power of each machine in turn briefly, and boot it", Target::EachMaster, Action::PowerOff, 3000),
+    fault("machine-upgrade", "restart the master and the agent of each machine in turn gracefully, with another binary", Target::EachMaster, Action::Upgrade, 3000),
 ];
 
 /// Not a part of the group, because it takes all the time that the run has left.
 #[rustfmt::skip]
 pub(crate) const BUSY: &Fault =
-    &fault("machines-busy", "saturate all cores and drop 2% of the packets between machines; no node may be avoided", Target::Every, Action::Busy, 3000, false);
+    &fault("machines-busy", "saturate all cores and drop 2% of the packets between machines; no node may be avoided", Target::Every, Action::Busy, 3000);
 
 impl Fault {
     /// Whether it is judged by the clients at each machine.

@@ -35,7 +35,7 @@ impl Second {
 }
 
 const fn pair(name: &'static str, about: &'static str, second: Second, lasts_ms: u64) -> Fault {
-    fault(name, about, Target::Masters, Action::NoQuorum(second), lasts_ms, false)
+    fault(name, about, Target::Masters, Action::NoQuorum(second), lasts_ms)
 }
 
 #[rustfmt::skip]

@@ -23,11 +23,11 @@ pub(crate) enum Load {
 /// Their durations are the least: the schedule shares the rest of the run among them.
 #[rustfmt::skip]
 pub(crate) const ALL: &[Fault] = &[
-    fault("overload-events", "a tenant creates Events at full speed", Target::Every, Action::Overload(Load::Events), 2000, false),
-    fault("overload-replicas", "a tenant asks for 1,000,000 replicas of a pod that fits no node", Target::Every, Action::Overload(Load::Replicas), 2000, false),
-    fault("overload-rewrite", "a tenant rewrites one ConfigMap of 900 KB at full speed", Target::Every, Action::Overload(Load::Rewrite), 2000, false),
-    fault("overload-secrets", "a tenant creates Secrets without end", Target::Every, Action::Overload(Load::Secrets), 2000, false),
-    fault("overload-watchers", "a tenant opens 1,000 watches of large objects that change, and reads none", Target::Every, Action::Overload(Load::Watchers), 2000, false),
+    fault("overload-events", "a tenant creates Events at full speed", Target::Every, Action::Overload(Load::Events), 2000),
+    fault("overload-replicas", "a tenant asks for 1,000,000 replicas of a pod that fits no node", Target::Every, Action::Overload(Load::Replicas), 2000),
+    fault("overload-rewrite", "a tenant rewrites one ConfigMap of 900 KB at full speed", Target::Every, Action::Overload(Load::Rewrite), 2000),
+    fault("overload-secrets", "a tenant creates Secrets without end", Target::Every, Action::Overload(Load::Secrets), 2000),
+    fault("overload-watchers", "a tenant opens 1,000 watches of large objects that change, and reads none", Target::Every, Action::Overload(Load::Watchers), 2000),
 ];
 
 impl Fault {

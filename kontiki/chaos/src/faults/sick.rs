@@ -13,7 +13,8 @@ const SLIGHT_LOSS_DETECTION: Duration = Duration::from_secs(10);
 
 /// It lasts longer than a node's lease, and long enough to count failures after the recovery.
 const fn sick(name: &'static str, about: &'static str, action: Action) -> Fault {
-    fault(name, about, Target::EachMaster, action, 12_000, matches!(action, Action::Filter(Lost::Large)))
+    let fault = fault(name, about, Target::EachMaster, action, 12_000);
+    if matches!(action, Action::Filter(Lost::Large)) { fault.unseating() } else { fault }
 }
 
 #[rustfmt::skip]

@@ -29,10 +29,10 @@ impl Entry {
 
 #[rustfmt::skip]
 pub(crate) const ALL: &[Fault] = &[
-    fault("change-routes", "change the run's Ingress 1,000 times; no request from outside may fail", Target::Nodes, Action::ChangeRoutes, 3000, false),
-    fault("reboot-ingress", "cut the power of the worker that holds the address of the run's Ingress", Target::Holder(Entry::Ingress), Action::PowerOff, 3000, false),
-    fault("reboot-load-balancer", "cut the power of the worker that holds the address of the run's LoadBalancer", Target::Holder(Entry::LoadBalancer), Action::PowerOff, 3000, false),
-    fault("roll-backend", "replace the pods behind the run's LoadBalancer and Ingress; no request from outside may fail", Target::Nodes, Action::RollBackend, 3000, false),
+    fault("change-routes", "change the run's Ingress 1,000 times; no request from outside may fail", Target::Nodes, Action::ChangeRoutes, 3000),
+    fault("reboot-ingress", "cut the power of the worker that holds the address of the run's Ingress", Target::Holder(Entry::Ingress), Action::PowerOff, 3000),
+    fault("reboot-load-balancer", "cut the power of the worker that holds the address of the run's LoadBalancer", Target::Holder(Entry::LoadBalancer), Action::PowerOff, 3000),
+    fault("roll-backend", "replace the pods behind the run's LoadBalancer and Ingress; no request from outside may fail", Target::Nodes, Action::RollBackend, 3000),
 ];
 
 impl Fault {
