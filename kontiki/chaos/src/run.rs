@@ -273,12 +273,12 @@ fn compare_pods(evidence: &mut Evidence, plan: &Plan, before: &BTreeMap<String, 
     let lost = Vec::from_iter(long_cuts.flat_map(|one| &one.hosts).map(String::as_str));
     let must_stay = |name: &String| match before.get(name) {
         _ if traffic::is_transient(name) || (!plan.is_of_machines() && applications::has_pod(name)) => false,
-        Some(pod) if hit.contains(&pod.view().metadata().namespace()) || lost.contains(&pod.host()) => false,
+        Some(pod) if hit.contains(&pod.namespace()) || lost.contains(&pod.host()) => false,
         Some(pod) => name.starts_with(NAMESPACE) || !pods::changed_by_itself(pod, after.get(name)),
         None => false,
     };
     let live = |pods: &BTreeMap<String, Pod>| {
-        let live = pods.iter().filter(|(_, pod)| !pod.view().metadata().deletion_timestamp().is_set());
+        let live = pods.iter().filter(|(_, pod)| !pod.is_deleted());
         live.map(|(name, _)| name.clone()).filter(must_stay).collect()
     };
     evidence.live_pods = (live(before), live(after));

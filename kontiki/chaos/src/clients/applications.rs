@@ -228,15 +228,14 @@ impl Applications {
 
     /// Waits until every agent follows the API again, all pods are ready, and the clients are served steadily after `since`.
     pub(crate) async fn settle(&self, session: &Session, since: Instant) -> Result<()> {
-        let pods = session.collection("pods");
         let round = jiff::Timestamp::now().as_millisecond();
         let markers =
             || self.cluster.workers().map(|host| (format!("{PREFIX}marker-{round}-{}", host.name), &host.name));
         for (name, worker) in markers() {
-            session.ask(Method::POST, &pods, manifests::marker(&name, worker).to_string()).await?;
+            session.create("pods", &manifests::marker(&name, worker)).await?;
         }
         for (name, worker) in markers() {
-            let path = format!("{pods}/{name}");
+            let path = session.path("pods", &name);
             until(async || {
                 let has_run = Pod::of(&session.read(&path).await?).status().phase() == "Succeeded";
                 has_run.then_some(()).with_context(|| format!("the agent of {worker} starts no new pod"))
@@ -266,7 +265,7 @@ impl Applications {
     /// Deletes the singleton's pod by force, as an operator does whose `worker` is off, and gives the worker of its successor.
     pub(crate) async fn replace_singleton(&self, session: &Session, worker: &str) -> Result<String> {
         let name = Role::Singleton.name();
-        let set = format!("{}/{name}", session.collection("statefulsets"));
+        let set = session.path("statefulsets", name);
         session.ask(Method::PATCH, &set, manifests::away_from(worker).to_string()).await?;
         until(async || {
             let set = session.read(&set).await?;
@@ -323,7 +322,7 @@ async fn pods(session: &Session, role: Role) -> Result<Vec<Value>> {
 
 /// The IPv4 address of a Service or an Ingress, once it has one.
 async fn address(session: &Session, plural: &str, role: Role) -> Result<IpAddr> {
-    let path = format!("{}/{}", session.collection(plural), role.name());
+    let path = session.path(plural, role.name());
     until(async || {
         let object = session.read(&path).await?;
         let status = Service::like(&object).status();

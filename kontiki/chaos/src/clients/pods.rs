@@ -71,7 +71,7 @@ impl PodHistory {
             self.states.push((Instant::now(), state));
         }
         let Some(pod) = pod else { return };
-        let directory = format!("agent/log/pods/{}_{}", pod.name().replace('/', "_"), pod.view().metadata().uid());
+        let directory = format!("agent/log/pods/{}_{}", pod.name().replace('/', "_"), pod.uid());
         let entries = |path: PathBuf| fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path());
         let files = entries(cluster.host_dir(pod.host()).join(directory)).flat_map(entries);
         let logs = files.filter(|path| path.extension().is_some_and(|suffix| suffix == "log"));

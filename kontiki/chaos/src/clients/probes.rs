@@ -126,15 +126,25 @@ pub(crate) struct Outage {
 }
 
 impl Sample {
+    /// Records a request that ends at this moment.
+    pub(crate) fn since(began: Instant, outcome: Result<()>) -> Self {
+        Self { began, took: began.elapsed(), failure: outcome.err().map(|error| format!("{error:#}")) }
+    }
+
+    /// When the request succeeded or failed.
+    pub(crate) fn ended(&self) -> Instant {
+        self.began + self.took
+    }
+
     /// Whether it was under way at some moment of this time.
     pub(crate) fn overlaps(&self, (from, to): (Instant, Instant)) -> bool {
-        from <= self.began + self.took && self.began <= to
+        from <= self.ended() && self.began <= to
     }
 
     /// When a request since this time first succeeded. Its start says nothing: it may have waited for a machine to boot.
     pub(crate) fn first_success(samples: &[Self], since: Instant) -> Option<Instant> {
         let served = samples.iter().filter(|sample| sample.began >= since && sample.failure.is_none());
-        served.map(|sample| sample.began + sample.took).min()
+        served.map(Self::ended).min()
     }
 }
 
@@ -262,8 +272,7 @@ impl Probe {
             self.look(cluster, is_inside, timeout, stop)
         };
         let looked = std::thread::scope(|scope| scope.spawn(look).join());
-        let failure = looked.unwrap_or_else(|_| Err(anyhow!("its thread panicked"))).err();
-        Sample { began, took: began.elapsed(), failure: failure.map(|error| format!("{error:#}")) }
+        Sample::since(began, looked.unwrap_or_else(|_| Err(anyhow!("its thread panicked"))))
     }
 
     /// Returns whether this thread is in a host's network now.

@@ -25,15 +25,14 @@ pub(crate) async fn prepare(session: &Session) -> Result<()> {
 pub(crate) async fn restart(session: &Session) -> Result<Duration> {
     let began = Instant::now();
     let patch = crate::api::restart_patch();
-    let (status, _) =
-        session.ask(Method::PATCH, &format!("{}/{NAME}", session.collection("deployments")), patch.to_string()).await?;
+    let (status, _) = session.ask(Method::PATCH, &session.path("deployments", NAME), patch.to_string()).await?;
     ensure!(status.is_success(), "its change was refused with {status}");
     finished(session, began).await
 }
 
 async fn finished(session: &Session, began: Instant) -> Result<Duration> {
     loop {
-        let deployment = session.read(&format!("{}/{NAME}", session.collection("deployments"))).await?;
+        let deployment = session.read(&session.path("deployments", NAME)).await?;
         let deployment = Deployment::of(&deployment);
         let status = deployment.status();
         let counts = [status.replicas(), status.updated_replicas(), status.available_replicas()];

@@ -66,7 +66,7 @@ impl Service {
 async fn make(session: &Session, replicas: usize) -> Result<String> {
     session.create("deployments", &deployment(replicas)).await?;
     session.create("services", &service(NAME)).await?;
-    let path = |plural| format!("{}/{NAME}", session.collection(plural));
+    let path = |plural| session.path(plural, NAME);
     // Read back: the answer to a repeated request would be that it is there.
     let address = address(&session.read(&path("services")).await?)?;
     let deadline = Instant::now() + TIMEOUT;

@@ -30,8 +30,7 @@ use super::{
     writer::{Metadata, Object, Place},
 };
 use crate::{
-    api::{self, Api},
-    api::{PAUSE, TIMEOUT, until},
+    api::{Api, PAUSE, TIMEOUT, until},
     faults::pods::Pod,
     observer::Observer,
 };
@@ -106,10 +105,7 @@ impl Session {
         let list: List = self.list_objects().await?;
         let version = list.metadata.resource_version.parse().context("a list's resourceVersion")?;
         let revision = self.list_keys().await?.header.context("a response without a header")?.revision;
-        Ok(Watchers::start(
-            (&self.access, &self.urls, &self.place.prefix, revision),
-            (api::certificate(&self.kubeconfig)?, &self.addresses, &self.place.namespace, version),
-        ))
+        Watchers::start(self, revision, version)
     }
 
     /// Makes the last changes that watchers are to hear of.
@@ -165,7 +161,7 @@ impl Session {
     /// All pods, by namespace, name and UID.
     pub(crate) async fn pods(&self) -> Result<BTreeMap<String, Pod>> {
         let pods = until(async || Pod::list(&self.kube, None).await).await?;
-        Ok(pods.into_iter().map(|pod| (format!("{} {}", pod.name(), pod.view().metadata().uid()), pod)).collect())
+        Ok(pods.into_iter().map(|pod| (format!("{} {}", pod.name(), pod.uid()), pod)).collect())
     }
 
     /// Since when each node is Ready; nothing for one that is not.
@@ -301,6 +297,11 @@ impl Session {
             _ => "api/v1",
         };
         format!("/{api}/namespaces/{}/{plural}", self.place.namespace)
+    }
+
+    /// The path of an object in the run's namespace.
+    pub(super) fn path(&self, plural: &str, name: &str) -> String {
+        format!("{}/{name}", self.collection(plural))
     }
 }
 

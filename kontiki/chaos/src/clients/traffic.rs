@@ -89,7 +89,7 @@ impl Traffic {
         for (entry, plural, object) in objects {
             session.create(plural, &object).await?;
             let address = until(async || {
-                let object = session.read(&path(session, plural)).await?;
+                let object = session.read(&session.path(plural, NAME)).await?;
                 let status = Service::like(&object).status();
                 let address = status.load_balancer().ingress().first().unwrap_or_default().ip();
                 ensure!(!address.is_empty(), "the {} has no address: {}", entry.name(), status.to_json());
@@ -134,7 +134,7 @@ impl Traffic {
     /// Makes a rolling update of the backend, and waits for its end.
     pub(crate) async fn roll(&self, session: &Session) -> Result<String> {
         let patch = crate::api::restart_patch();
-        session.ask(Method::PATCH, &path(session, "deployments"), patch.to_string()).await?;
+        session.ask(Method::PATCH, &session.path("deployments", NAME), patch.to_string()).await?;
         until(async || self.is_rolled_out(session).await).await?;
         Ok(format!("{} pods were replaced", self.replicas))
     }
@@ -142,7 +142,7 @@ impl Traffic {
     /// Replaces the Ingress' second rule again and again, and waits until the last one serves.
     pub(crate) async fn change_routes(&self, session: &Session) -> Result<String> {
         let load = self.loads.iter().find(|load| load.entry == Entry::Ingress).context("there is no Ingress")?;
-        let (mut api, path) = (Api::of_kubeconfig(&session.kubeconfig)?, path(session, "ingresses"));
+        let (mut api, path) = (Api::of_kubeconfig(&session.kubeconfig)?, session.path("ingresses", NAME));
         let round = jiff::Timestamp::now().as_millisecond();
         let host = |change: usize| format!("change-{round}-{change}.chaos.test");
         for change in 1..=ROUTE_CHANGES {
@@ -168,7 +168,7 @@ impl Traffic {
     }
 
     async fn is_rolled_out(&self, session: &Session) -> Result<()> {
-        let deployment = session.read(&path(session, "deployments")).await?;
+        let deployment = session.read(&session.path("deployments", NAME)).await?;
         let deployment = Deployment::of(&deployment);
         let status = deployment.status();
         let is_current = status.observed_generation() == deployment.metadata().generation();
@@ -211,8 +211,8 @@ async fn send(address: IpAddr, samples: Arc<Mutex<Vec<Sample>>>, stop: Cancellat
         let samples = samples.clone();
         requests.spawn(FutureExt::boxed(async move {
             let began = Instant::now();
-            let failure = get(address, HOST).await.err().map(|error| format!("{error:#}"));
-            samples.lock().push(Sample { began, took: began.elapsed(), failure });
+            let sample = Sample::since(began, get(address, HOST).await);
+            samples.lock().push(sample);
         }));
         while requests.try_join_next().is_some() {}
     }
@@ -255,10 +255,6 @@ fn is_back(pod: Pod<'_>, rebooted: &[String], cut: jiff::Timestamp) -> bool {
 
 pub(super) async fn until<T>(attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
     retry(TIMEOUT, PAUSE, attempt).await.with_context(|| format!("not within {} s", TIMEOUT.as_secs()))
-}
-
-fn path(session: &Session, plural: &str) -> String {
-    format!("{}/{NAME}", session.collection(plural))
 }
 
 fn deployment(replicas: usize) -> Value {

@@ -43,7 +43,7 @@ pub(crate) struct Experience {
 impl Experience {
     /// When commands succeeded.
     pub(crate) fn successes(&self) -> impl Iterator<Item = Instant> {
-        self.commands.iter().filter(|command| command.failure.is_none()).map(|command| command.began + command.took)
+        self.commands.iter().filter(|command| command.failure.is_none()).map(Sample::ended)
     }
 
     /// For the run's output.
@@ -104,9 +104,9 @@ impl Work {
         let work = async {
             loop {
                 let (began, healed) = (Instant::now(), self.healed.is_cancelled());
-                let failure = self.command(commands.len()).await.err().map(|error| format!("{error:#}"));
-                let done = healed && failure.is_none();
-                commands.push(Sample { began, took: began.elapsed(), failure });
+                let command = Sample::since(began, self.command(commands.len()).await);
+                let done = healed && command.failure.is_none();
+                commands.push(command);
                 if done {
                     return;
                 }
@@ -170,7 +170,7 @@ impl Work {
                 let why = probed.samples.last().and_then(|last| last.failure.as_deref());
                 format!("from {}: {}", probed.name, why.unwrap_or("no connection was tried"))
             })?;
-            latest = latest.max(Some(first.began + first.took));
+            latest = latest.max(Some(first.ended()));
         }
         latest.context("there is no worker")
     }

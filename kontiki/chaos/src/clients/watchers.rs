@@ -4,14 +4,13 @@
 
 use std::{sync::Arc, time::Duration};
 
+use anyhow::Result;
 use futures_util::FutureExt as _;
-use kontiki_access::etcd::Access;
 use parking_lot::Mutex;
-use tokio::{
-    sync::watch,
-    task::JoinSet,
-    time::{Instant, sleep},
-};
+use tokio::{sync::watch, task::JoinSet, time::sleep};
+
+use super::session::Session;
+use crate::api;
 
 mod etcd;
 mod kubernetes;
@@ -96,21 +95,21 @@ pub(crate) struct Watchers {
 }
 
 impl Watchers {
-    /// Begins to watch keys below `prefix`, and the ConfigMaps of a namespace, after these revisions.
-    pub(crate) fn start(
-        (access, urls, prefix, after): (&Access, &[String], &str, i64),
-        (tls, addresses, namespace, after_version): (Arc<rustls::ClientConfig>, &[std::net::SocketAddr], &str, i64),
-    ) -> Self {
+    /// Begins to watch the session's keys and ConfigMaps after these revisions.
+    pub(crate) fn start(session: &Session, after: i64, after_version: i64) -> Result<Self> {
+        let Session { access, urls, addresses, place, .. } = session;
+        let tls = api::certificate(&session.kubeconfig)?;
+
         let (last, _) = watch::channel(None);
         let mut watchers = Self { heard: Vec::new(), tasks: JoinSet::new(), last };
-        let keys = etcd::Masters { access: access.clone(), urls: urls.to_vec(), prefix: prefix.to_owned() };
-        let objects = kubernetes::Masters { tls, addresses: addresses.to_vec(), namespace: namespace.to_owned() };
+        let keys = etcd::Masters { access: access.clone(), urls: urls.clone(), prefix: place.prefix.clone() };
+        let objects = kubernetes::Masters { tls, addresses: addresses.clone(), namespace: place.namespace.clone() };
         for first in 0..urls.len() {
             watchers.spawn(format!("etcd watch {}", first + 1), first, after, Source::Etcd(keys.clone()));
             let name = format!("Kubernetes watch {}", first + 1);
             watchers.spawn(name, first, after_version, Source::Kubernetes(objects.clone()));
         }
-        watchers
+        Ok(watchers)
     }
 
     fn spawn(&mut self, name: String, first: usize, after: i64, source: Source) {
@@ -169,9 +168,4 @@ fn note_resumption(heard: &Mutex<Heard>, began: &mut bool) {
     if std::mem::replace(began, true) {
         heard.lock().resumed.push(std::time::Instant::now());
     }
-}
-
-/// When the next silence would be too long.
-fn silence_ends() -> Instant {
-    Instant::now() + SILENCE
 }

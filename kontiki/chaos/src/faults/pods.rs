@@ -52,9 +52,13 @@ impl Pod {
         v1::Pod::of(&self.0)
     }
 
+    pub(crate) fn namespace(&self) -> &str {
+        self.view().metadata().namespace()
+    }
+
     /// `NAMESPACE/NAME`.
     pub(crate) fn name(&self) -> String {
-        format!("{}/{}", self.view().metadata().namespace(), self.view().metadata().name())
+        format!("{}/{}", self.namespace(), self.view().metadata().name())
     }
 
     pub(crate) fn path(&self) -> String {
@@ -103,7 +107,7 @@ impl Pod {
     /// Whether this is its name, its name in a headless Service, or its address.
     pub(crate) fn is_called(&self, word: &str) -> bool {
         let rest = word.trim_start_matches("pod/").strip_prefix(self.view().metadata().name());
-        let is_here = |rest: &str| rest.split('.').nth(2).is_none_or(|it| it == self.view().metadata().namespace());
+        let is_here = |rest: &str| rest.split('.').nth(2).is_none_or(|it| it == self.namespace());
         rest.is_some_and(|rest| rest.is_empty() || (rest.starts_with('.') && is_here(rest)))
             || word == self.name()
             || self.addresses().any(|address| word.parse() == Ok(address))

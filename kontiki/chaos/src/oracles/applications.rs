@@ -39,13 +39,13 @@ fn outages(evidence: &Evidence, client: &Requests, window: (Instant, Instant)) -
 pub(super) fn outages_of(samples: &[Sample], counts: impl Fn(&Sample) -> bool) -> Vec<Outage> {
     let mut outages: Vec<Outage> = Vec::new();
     for (at, sample) in samples.iter().enumerate() {
-        let (Some(why), ended) = (&sample.failure, sample.began + sample.took) else { continue };
+        let (Some(why), ended) = (&sample.failure, sample.ended()) else { continue };
         if !counts(sample) {
             continue;
         }
         let until = match samples.get(at + 1) {
             Some(next) if next.began < ended + APART && next.failure.is_some() => next.began,
-            Some(next) if next.began < ended + APART => next.began + next.took,
+            Some(next) if next.began < ended + APART => next.ended(),
             // The run or the client's pod has ended.
             _ => ended,
         };

@@ -37,7 +37,7 @@ const NAME_LETTERS_MAX: usize = 120;
 
 /// The picture.
 pub(super) fn svg(evidence: &Evidence) -> String {
-    let end = evidence.checks.iter().map(|(_, look)| look.began + look.took).fold(evidence.end(), Instant::max);
+    let end = evidence.checks.iter().map(|(_, look)| look.ended()).fold(evidence.end(), Instant::max);
     let scale = Scale::new(evidence.seconds(end));
     let mut lanes = Chart::new(6.0);
     faults(&mut lanes, evidence, scale);

@@ -163,7 +163,7 @@ async fn is_whole(session: &Session, cluster: &Cluster) -> Result<()> {
 
 /// The process of a machine's echo pod, in whose network namespace the connections begin and end.
 async fn echo_process(session: &Session, cluster: &Cluster, host: &str) -> Result<Process> {
-    let pod = session.read(&format!("{}/{}", session.collection("pods"), manifests::echo(host))).await?;
+    let pod = session.read(&session.path("pods", &manifests::echo(host))).await?;
     let pod: Pod = serde_json::from_value(pod)?;
     block_in_place(|| pod.processes(cluster, &[])).pop().with_context(|| format!("{} does not run", pod.name()))
 }

@@ -184,7 +184,7 @@ impl Machines {
 
 impl Shared {
     async fn read(session: &Session, cluster: &Cluster) -> Result<Self> {
-        let web = session.read(&format!("{}/{}", session.collection("services"), Role::Web.name())).await?;
+        let web = session.read(&session.path("services", Role::Web.name())).await?;
         let api = session.read("/api/v1/namespaces/default/services/kubernetes").await?;
         let cluster_ip = |service: &Value| {
             let address = Service::of(service).spec().cluster_ip().parse::<IpAddr>().ok();

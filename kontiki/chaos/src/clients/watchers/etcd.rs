@@ -6,14 +6,11 @@ use parking_lot::Mutex;
 use proto::etcdserverpb::{
     WatchCreateRequest, WatchRequest, WatchResponse, watch_client::WatchClient, watch_request::RequestUnion,
 };
-use tokio::{
-    sync::mpsc,
-    time::{timeout, timeout_at},
-};
+use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-use super::{CONNECT_TIMEOUT, End, Event, Heard, silence_ends};
+use super::{CONNECT_TIMEOUT, End, Event, Heard, SILENCE};
 use crate::clients::session;
 
 /// The masters to watch through.
@@ -62,7 +59,7 @@ impl Masters {
 /// Writes down what is told.
 pub(super) async fn follow(mut stream: Stream, heard: &Mutex<Heard>, done: impl Fn() -> bool) -> End {
     loop {
-        let Ok(Ok(Some(answer))) = timeout_at(silence_ends(), stream.answers.message()).await else {
+        let Ok(Ok(Some(answer))) = timeout(SILENCE, stream.answers.message()).await else {
             return End::Broken;
         };
         if answer.compact_revision > 0 {

@@ -9,9 +9,9 @@ use hyper::body::Incoming;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use tokio::time::{timeout, timeout_at};
+use tokio::time::timeout;
 
-use super::{CONNECT_TIMEOUT, End, Event, Heard, silence_ends};
+use super::{CONNECT_TIMEOUT, End, Event, Heard, SILENCE};
 use crate::{api::Api, clients::writer::Object};
 
 /// The masters to watch through.
@@ -42,7 +42,7 @@ impl Masters {
 pub(super) async fn follow(mut stream: Stream, heard: &Mutex<Heard>, done: impl Fn() -> bool) -> End {
     let mut buffer = BytesMut::new();
     loop {
-        let Ok(Some(Ok(frame))) = timeout_at(silence_ends(), stream.body.frame()).await else { return End::Broken };
+        let Ok(Some(Ok(frame))) = timeout(SILENCE, stream.body.frame()).await else { return End::Broken };
         let Ok(data) = frame.into_data() else { continue };
         buffer.extend_from_slice(&data);
         while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {

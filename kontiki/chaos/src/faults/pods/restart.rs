@@ -34,9 +34,7 @@ pub(super) async fn begin(kube: &kube::Client, victims: &[Pod]) -> Result<Vec<St
 }
 
 async fn workload_of(kube: &kube::Client, pod: &Pod) -> Result<String> {
-    let path = |resource: &str, name: &str| {
-        format!("/apis/apps/v1/namespaces/{}/{resource}/{name}", pod.view().metadata().namespace())
-    };
+    let path = |resource: &str, name: &str| format!("/apis/apps/v1/namespaces/{}/{resource}/{name}", pod.namespace());
     let workload = match pod.controller() {
         Some(("StatefulSet", name)) => Some(path("statefulsets", name)),
         Some(("DaemonSet", name)) => Some(path("daemonsets", name)),
@@ -64,7 +62,7 @@ async fn has_finished(kube: &kube::Client, workloads: &[String], victims: &[Pod]
     for path in workloads {
         anyhow::ensure!(is_rolled_out(&get(kube, path).await?), "{} is not rolled out", short(path));
     }
-    for namespace in BTreeSet::from_iter(victims.iter().map(|pod| pod.view().metadata().namespace())) {
+    for namespace in BTreeSet::from_iter(victims.iter().map(Pod::namespace)) {
         let present = Pod::list(kube, Some(namespace)).await?;
         if let Some(pod) = present.iter().find(|pod| victims.iter().any(|victim| victim.uid() == pod.uid())) {
             bail!("{} is still there", pod.name());

@@ -18,7 +18,7 @@ pub(super) fn outages(samples: &[Sample], allowed: Duration) -> Vec<Outage> {
     let mut next_due: Option<Instant> = None;
     let mut failing = None;
     for sample in samples {
-        let ended = sample.began + sample.took;
+        let ended = sample.ended();
         let expected = next_due.unwrap_or(sample.began);
         let due = expected.min(sample.began);
         if let Some(reason) = &sample.failure {
@@ -34,7 +34,7 @@ pub(super) fn outages(samples: &[Sample], allowed: Duration) -> Vec<Outage> {
     }
 
     if let Some(((from, reason), last)) = failing.zip(samples.last()) {
-        add(&mut outages, from, last.began + last.took, reason);
+        add(&mut outages, from, last.ended(), reason);
     }
     outages
 }

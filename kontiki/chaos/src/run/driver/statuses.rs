@@ -31,7 +31,7 @@ impl Driver<'_> {
     pub(super) fn note_ended(&self, pod: &Pod, containers: Vec<String>) {
         let ended = &mut self.done.lock().ended;
         ended.containers.extend(containers);
-        ended.namespaces.insert(pod.view().metadata().namespace().to_owned());
+        ended.namespaces.insert(pod.namespace().to_owned());
     }
 
     /// Notes all containers of hosts that are about to lose power. The run's own clients do not go by any status.

@@ -97,9 +97,8 @@ struct Connection {
 impl Connections {
     /// Starts the echo servers and the clients. The echo pods must be ready.
     pub(super) async fn open(session: &Session, cluster: &Cluster, losses: &Losses) -> Result<Self> {
-        let services = session.collection("services");
         let shared = Arc::new(Shared {
-            udp_service: address(session, &format!("{services}/{ECHO}"), PORT).await?,
+            udp_service: address(session, &session.path("services", ECHO), PORT).await?,
             api_service: address(session, "/api/v1/namespaces/default/services/kubernetes", 443).await?,
             tls: api::certificate(&session.kubeconfig)?,
             pods: session.collection("pods"),
@@ -113,7 +112,7 @@ impl Connections {
             let sockets = Inside::with_udp_port(process, PORT).await?;
             sockets.tcp.bind((Ipv4Addr::UNSPECIFIED, PORT).into())?;
             tasks.spawn(FutureExt::boxed(echo(sockets.tcp.listen(128)?, sockets.udp, host.name.clone())));
-            let service = address(session, &format!("{services}/{}", manifests::echo(&host.name)), PORT).await?;
+            let service = address(session, &session.path("services", &manifests::echo(&host.name)), PORT).await?;
             ends.push(End { host: host.clone(), process, service });
         }
 
