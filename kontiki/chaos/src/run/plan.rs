@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use kontiki_access::cluster::Cluster;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
@@ -49,7 +49,7 @@ impl Plan {
     ) -> Result<Self, Usage> {
         let seed = args.seed.unwrap_or_else(draw);
         let mut scenario = match args.file.as_slice() {
-            [] => generate(args, seed, cluster, &machine)?,
+            [] => generate(args, seed, cluster, &machine).map_err(Usage::of)?,
             files => Scenario::read(files).map_err(Usage::of)?,
         };
         for given in &args.probe {
@@ -119,7 +119,7 @@ fn generate(
     seed: u64,
     cluster: Option<&Cluster>,
     machine: impl Fn(&Fault, &Cluster) -> Option<String>,
-) -> Result<Scenario, Usage> {
+) -> Result<Scenario> {
     let faults = chosen(&args.faults, |fault| refusal(fault, lacks(cluster?, fault), machine(fault, cluster?)))?;
     check_machines(&faults, &args.measure_at, cluster)?;
     let size = cluster.map_or(USUAL_SIZE, size);
@@ -161,7 +161,7 @@ fn check(
     scenario: &Scenario,
     cluster: Option<&Cluster>,
     machine: impl Fn(&Fault, &Cluster) -> Option<String>,
-) -> anyhow::Result<()> {
+) -> Result<()> {
     let Scenario { steps, checks, promises, .. } = scenario;
     ensure!(scenario.length.max(scenario.limits.outage) <= DURATION_MAX, "for, limits: give at most 720h");
     ensure!(apimachinery::names::dns1123_label(scenario.namespace()).is_empty(), "namespace: give the name of one");
@@ -201,7 +201,7 @@ fn check(
 }
 
 /// The faults of these names; one that is lacking something is refused by name, and left out of a group.
-fn chosen(names: &[String], lacks: impl Fn(&Fault) -> Option<String>) -> Result<Vec<&'static Fault>, Usage> {
+fn chosen(names: &[String], lacks: impl Fn(&Fault) -> Option<String>) -> Result<Vec<&'static Fault>> {
     let under_load = [
         (machines::GROUP, machines::ALL),
         (sick::GROUP, sick::ALL),
@@ -216,7 +216,7 @@ fn chosen(names: &[String], lacks: impl Fn(&Fault) -> Option<String>) -> Result<
         named_groups.flat_map(|(_, faults)| *faults).filter(|fault| lacks(fault).is_none()).collect();
     for (group, members) in under_load {
         if names.iter().any(|name| name == group) && !chosen.iter().any(|fault| members.contains(fault)) {
-            return Err(Usage(members.iter().find_map(&lacks).unwrap_or_default()));
+            bail!(members.iter().find_map(&lacks).unwrap_or_default());
         }
     }
     // `all` covers its own members: one that is also named is still left out if it cannot be made.
@@ -229,46 +229,46 @@ fn chosen(names: &[String], lacks: impl Fn(&Fault) -> Option<String>) -> Result<
         }
     }
     match chosen.iter().find_map(|fault| lacks(fault)) {
-        Some(reason) => Err(Usage(reason)),
+        Some(reason) => bail!(reason),
         None => Ok(chosen),
     }
 }
 
 /// The faults of machines have a run to themselves, as have the harmless ones, and `--measure-at` names nodes.
-fn check_machines(faults: &[&'static Fault], measure_at: &[String], cluster: Option<&Cluster>) -> Result<(), Usage> {
+fn check_machines(faults: &[&'static Fault], measure_at: &[String], cluster: Option<&Cluster>) -> Result<()> {
     if let Some(disaster) = faults.iter().find(|fault| fault.is_disaster() && faults.len() > 1) {
-        return Err(Usage(format!("{} needs a run to itself: leave the other faults out", disaster.name)));
+        bail!("{} needs a run to itself: leave the other faults out", disaster.name);
     }
     for is_member in [Fault::is_of_machines, Fault::is_harmless] {
         let find = |wanted: bool| faults.iter().find(|fault| is_member(fault) == wanted).map(|fault| fault.name);
         if let Some((one, other)) = find(true).zip(find(false)) {
-            return Err(Usage(format!("{one} and {other} need different clients: make a run for each")));
+            bail!("{one} and {other} need different clients: make a run for each");
         }
     }
     if !faults.iter().any(|fault| fault.is_of_machines()) && !measure_at.is_empty() {
-        return Err(Usage("--measure-at is for --faults machines: leave it out".into()));
+        bail!("--measure-at is for --faults machines: leave it out");
     }
     let Some(cluster) = cluster else { return Ok(()) };
     let nodes: Vec<&str> = cluster.workers().map(|host| host.name.as_str()).collect();
     match measure_at.iter().find(|host| !nodes.contains(&host.as_str())) {
-        Some(host) => Err(Usage(format!("--measure-at {host:?} is not a node: choose from {}", nodes.join(", ")))),
+        Some(host) => bail!("--measure-at {host:?} is not a node: choose from {}", nodes.join(", ")),
         None => Ok(()),
     }
 }
 
 /// `--victim` names a master, and there is a cut for it to apply to.
-fn check_victim(victim: &str, faults: &[&'static Fault], cluster: Option<&Cluster>) -> Result<(), Usage> {
+fn check_victim(victim: &str, faults: &[&'static Fault], cluster: Option<&Cluster>) -> Result<()> {
     if faults.iter().all(|fault| fault.target != Target::EachMaster) {
-        return Err(Usage(
-            "--victim is for faults of one master: add one, such as cut-masters or machine-off, to --faults".into(),
-        ));
+        bail!("--victim is for faults of one master: add one, such as cut-masters or machine-off, to --faults");
     }
     let Some(cluster) = cluster else { return Ok(()) };
     let masters: Vec<&str> = cluster.masters().map(|host| host.name.as_str()).collect();
-    if ["leader", "follower"].contains(&victim) || masters.contains(&victim) {
-        return Ok(());
-    }
-    Err(Usage(format!("--victim {victim:?} is not a master: name leader, follower, or one of {}", masters.join(", "))))
+    ensure!(
+        ["leader", "follower"].contains(&victim) || masters.contains(&victim),
+        "--victim {victim:?} is not a master: name leader, follower, or one of {}",
+        masters.join(", ")
+    );
+    Ok(())
 }
 
 /// The hosts of a cluster.
@@ -281,16 +281,16 @@ fn size(cluster: &Cluster) -> Size {
 fn goes_in_pairs(
     faults: &[&'static Fault],
     pair: impl Fn(&'static Fault, &'static Fault) -> Option<[&'static Fault; 2]>,
-) -> Result<(), Usage> {
+) -> Result<()> {
     if faults.iter().any(|one| faults.iter().any(|other| pair(one, other).is_some())) {
         return Ok(());
     }
     let names: Vec<&str> = faults.iter().map(|fault| fault.name).collect();
-    Err(Usage(format!(
+    bail!(
         "--at-once 2 needs two faults of different kinds that this cluster can take together, and {} has none: \
          each must hit hosts of its own; name more faults, or leave --at-once out",
         names.join(",")
-    )))
+    )
 }
 
 /// What a cluster lacks for a fault.

@@ -65,6 +65,11 @@ impl Fields {
     fn within<T>(&mut self, name: &str, read: impl FnOnce(&mut Self) -> Result<T>) -> Result<Option<T>> {
         self.take::<Self>(name)?.map(|fields| fields.read(read)).transpose().context(name.to_owned())
     }
+
+    /// Like [`Self::within`], for an object that must be there.
+    fn required<T>(&mut self, name: &str, read: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+        self.within(name, read)?.with_context(|| format!("{name}: it is required"))
+    }
 }
 
 /// Also returns the pause that follows the last step.
@@ -137,13 +142,11 @@ impl Reader {
                 "Suspend" => return required_end(),
                 "Schedule" => {
                     let end = required_end()?;
-                    let read = fields.within("schedule", |spec| self.schedule(spec, start, Some(end)))?;
-                    return read.and(Some(end)).context("schedule: it is required");
+                    fields.required("schedule", |spec| self.schedule(spec, start, Some(end)))?;
+                    return Ok(end);
                 }
                 "StatusCheck" => {
-                    fields
-                        .within("statusCheck", |spec| self.status_check(name, spec))?
-                        .context("statusCheck: it is required")?;
+                    fields.required("statusCheck", |spec| self.status_check(name, spec))?;
                     return required_end();
                 }
                 "Serial" | "Parallel" => {
@@ -156,9 +159,7 @@ impl Reader {
                 }
                 _ => field_of(&kind).context("templateType")?,
             };
-            let end =
-                fields.within(field, |spec| self.experiment(&kind, spec, start, deadline.and(Some(limit - start))));
-            end?.with_context(|| format!("{field}: it is required"))
+            fields.required(field, |spec| self.experiment(&kind, spec, start, deadline.and(Some(limit - start))))
         });
         end.with_context(|| format!("template {name}"))
     }
@@ -227,8 +228,8 @@ impl Reader {
             ("DNSChaos", "error") => "dns-error",
             ("NetworkChaos", _) => options::link(&action, spec, &mut with)?,
             ("StressChaos", _) => {
-                let timeout = spec.within("stressors", |stressors| options::stressors(stressors, &mut with))?;
-                lasts = lasts.into_iter().chain(timeout.context("stressors: it is required")?).min();
+                let timeout = spec.required("stressors", |stressors| options::stressors(stressors, &mut with))?;
+                lasts = lasts.into_iter().chain(timeout).min();
                 "pod-stress"
             }
             _ => bail!("action: {action} is not supported: `kontiki chaos list` shows the faults"),
@@ -248,7 +249,7 @@ impl Reader {
             "fixed" => Some(fields.text("value")?.parse().context("value")?),
             mode => bail!("mode: {mode} is not supported: use one, all or fixed"),
         };
-        let victim = fields.within("selector", |selector| {
+        let victim = fields.required("selector", |selector| {
             if let Some(named) = selector.take::<BTreeMap<String, Vec<String>>>("pods")? {
                 let pods =
                     named.iter().flat_map(|(space, names)| names.iter().map(move |name| format!("{space}/{name}")));
@@ -262,6 +263,6 @@ impl Reader {
             let namespaces = selector.take("namespaces")?.unwrap_or_else(|| Vec::from_iter(self.namespace.clone()));
             Ok(Victim { labels: Some(labels), namespaces, ..Victim::default() })
         });
-        Ok(Victim { count, ..victim?.context("selector: it is required")? })
+        Ok(Victim { count, ..victim? })
     }
 }

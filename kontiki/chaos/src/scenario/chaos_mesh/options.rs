@@ -112,13 +112,12 @@ pub(super) fn status_check(name: &str, spec: &mut Fields) -> Result<Probe> {
     check.max_outage = Some(interval * spec.take::<u16>("failureThreshold")?.unwrap_or(3).into());
     check.timeout = Some(Duration::from_secs(spec.take::<u32>("timeoutSeconds")?.unwrap_or(1).into()));
 
-    let http = spec.within("http", |http| {
+    spec.required("http", |http| {
         ensure!(http.take::<String>("method")?.is_none_or(|method| method == "GET"), "method: only GET is supported");
         check.http = Some(http.text("url")?);
         let status = |criteria: &mut Fields| criteria.text("statusCode")?.parse().context("statusCode: give one code");
         check.status = http.within("criteria", status)?;
         Ok(())
-    });
-    http?.context("http: it is required")?;
+    })?;
     Ok(check)
 }
