@@ -130,24 +130,17 @@ pub(crate) fn insist(cluster: &Cluster, method: &Method, path: &str, body: &'sta
     const PAUSE: Duration = Duration::from_millis(100);
 
     let tls = certificate(&Kubeconfig::read(&cluster.dir.join("kubeconfig"))?)?;
-    let attempt = async |mut api: Api| {
+    let mut masters = Vec::from_iter(cluster.masters()).into_iter().cycle();
+    let attempt = async || {
+        let master = masters.next().context("there is no master")?;
+        let mut api = Api::new((master.address, 6443).into(), tls.clone());
         let (status, _) = timeout(ATTEMPT_TIMEOUT, api.ask(method.clone(), path, body.into())).await??;
         ensure!(status.is_success() || status == 404 || status == 409, "status {status}");
         Ok(())
     };
-    let repeat = async || {
-        let deadline = Instant::now() + TIMEOUT;
-        for host in Vec::from_iter(cluster.masters()).into_iter().cycle() {
-            match attempt(Api::new((host.address, 6443).into(), tls.clone())).await {
-                Err(_) if Instant::now() < deadline => sleep(PAUSE).await,
-                outcome => return outcome,
-            }
-        }
-        anyhow::bail!("there is no master")
-    };
 
     // Healing is synchronous, and its caller's thread may belong to a runtime already.
-    let outcome = std::thread::scope(|scope| scope.spawn(|| block_on(repeat())).join());
+    let outcome = std::thread::scope(|scope| scope.spawn(|| block_on(retry(TIMEOUT, PAUSE, attempt))).join());
     outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 

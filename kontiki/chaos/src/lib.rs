@@ -13,6 +13,7 @@
 
 mod api;
 mod args;
+mod blocking;
 mod clients;
 mod command;
 mod faults;

@@ -7,6 +7,7 @@ pub mod lifecycle;
 mod memory;
 pub mod network;
 pub mod power;
+pub mod program;
 pub mod saved;
 pub mod up;
 pub mod volumes;

@@ -13,14 +13,14 @@
 use std::{
     collections::BTreeSet,
     fmt::Write as _,
-    io::Write as _,
     net::Ipv4Addr,
-    os::unix::process::CommandExt as _,
     process::{Command, Stdio},
 };
 
 use anyhow::{Context as _, Result, ensure};
 use kontiki_access::cluster::{Cluster, Host};
+
+use crate::program;
 
 /// The fabric's name among the namespaces of a cluster.
 pub const FABRIC: &str = "fabric";
@@ -146,9 +146,7 @@ pub(crate) fn remove(cluster: &Cluster) -> Result<()> {
 /// A number N such that no route of this machine leads into `10.213.N.0/24`, and no stopped cluster has it, at or after `first`.
 pub(crate) fn free_subnet(first: u8) -> Result<u8> {
     let output = Command::new("ip").args(["-4", "-o", "route", "show", "table", "all"]).output();
-    let routes = output.context("cannot run `ip`: install iproute2 (`apt-get install iproute2`)")?;
-    ensure!(routes.status.success(), "`ip route` failed: {}", String::from_utf8_lossy(&routes.stderr).trim());
-    let mut taken = subnets(&String::from_utf8_lossy(&routes.stdout));
+    let mut taken = subnets(&program::stdout(&output.context(program::NO_IP)?, "`ip route` failed")?);
     let listed = kontiki_access::cluster::clusters::all().into_values().filter_map(|dir| Cluster::load(&dir).ok()?);
     taken.extend(listed.map(|cluster| cluster.gateway().octets()[2]));
 
@@ -163,21 +161,8 @@ fn subnets(routes: &str) -> BTreeSet<u8> {
 }
 
 fn ip(options: &[&str], commands: &str) -> Result<String> {
-    let mut child = Command::new("ip")
-        .args(options)
-        .args(["-batch", "-"])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        // Ctrl-C must not end what heals a fault.
-        .process_group(0)
-        .spawn()
-        .context("cannot run `ip`: install iproute2 (`apt-get install iproute2`)")?;
-    child.stdin.take().context("a pipe was asked for")?.write_all(commands.as_bytes())?;
-    let output = child.wait_with_output()?;
-    let complaint = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "the network could not be set up: {}", complaint.trim());
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    let output = program::feed_ip(&[options, &["-batch", "-"]].concat(), commands, Stdio::piped())?;
+    program::stdout(&output, "the network could not be set up")
 }
 
 #[cfg(test)]

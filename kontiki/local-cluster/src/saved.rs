@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 use kontiki_access::cluster::Cluster;
 use kontiki_host::files;
 
-use crate::down;
+use crate::{down, program};
 
 /// The directory of the states, in that of the cluster.
 pub(crate) const DIR: &str = "saved";
@@ -107,8 +107,7 @@ fn remove(dir: &Path) -> Result<()> {
 fn start(cluster: &Cluster) -> Result<()> {
     let mut command = Command::new(std::env::current_exe()?);
     let output = command.args(["up", "--dir"]).arg(&cluster.dir).env_remove("KONTIKI_OFFLINE").output()?;
-    ensure!(output.status.success(), "`kontiki up` failed: {}", String::from_utf8_lossy(&output.stderr).trim());
-    Ok(())
+    program::stdout(&output, "`kontiki up` failed").map(drop)
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use std::{
 use anyhow::{Context as _, Result, bail, ensure};
 use kontiki_config::Service;
 use kontiki_host::{files, process::Process};
+use kontiki_local_cluster::program;
 use nix::sys::signal::Signal;
 use tokio::time::{Instant, sleep};
 
@@ -233,9 +234,7 @@ fn log_file(service: Service) -> String {
 
 fn systemctl(arguments: &[&str]) -> Result<String> {
     let output = Command::new("systemctl").args(arguments).output().context("cannot run systemctl")?;
-    let complaint = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "`systemctl {}` failed: {}", arguments.join(" "), complaint.trim());
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    program::stdout(&output, &format!("`systemctl {}` failed", arguments.join(" ")))
 }
 
 #[cfg(test)]

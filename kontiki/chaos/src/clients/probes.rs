@@ -27,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use self::prober::Prober;
 use super::job;
 use crate::{
+    blocking::pause,
     faults::{
         link::enter,
         record::{self, Undo},
@@ -345,11 +346,6 @@ fn resolve_as_pod(cluster: &Cluster, namespace: &str) -> Result<()> {
         target.exists().then(|| mount_bind(&file, &target)).transpose()?;
     }
     Ok(())
-}
-
-#[allow(clippy::disallowed_methods, reason = "the pace of a thread that looks at something again and again")]
-fn pause(time: Duration) {
-    std::thread::sleep(time);
 }
 
 #[cfg(test)]

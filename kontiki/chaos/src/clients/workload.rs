@@ -9,7 +9,7 @@ use std::{
     os::unix::process::ExitStatusExt as _,
     path::PathBuf,
     process::{Child, Command, ExitStatus, Stdio},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use anyhow::{Context as _, Result};
@@ -25,7 +25,10 @@ use nix::{
 };
 use rustix::process::{WaitOptions, waitpgid};
 
-use crate::faults::{process::is_stopped, record};
+use crate::{
+    blocking::until,
+    faults::{process::is_stopped, record},
+};
 
 /// How long it may take to end after SIGTERM.
 const GRACE: Duration = Duration::from_secs(30);
@@ -66,7 +69,7 @@ impl Workload {
             .spawn()
             .context("cannot run setsid: install util-linux")?;
         let session = Pid::from_raw(i32::try_from(child.id())?);
-        until(GRACE, || Ok(getsid(Some(session))? == session))?;
+        until(GRACE, PAUSE, || Ok(getsid(Some(session))? == session))?;
         Ok(Self { child, session, log })
     }
 
@@ -94,11 +97,13 @@ impl Workload {
         let group = self.session;
         // A shell that is waiting could collect the status of a quick check just before it dies. One that was stopped dies first.
         signal(group, Signal::SIGSTOP)?;
-        until(STOP_TIMEOUT, || Ok(members(group)?.iter().all(|(own, member)| *own != group || is_stopped(member))))?;
+        until(STOP_TIMEOUT, PAUSE, || {
+            Ok(members(group)?.iter().all(|(own, member)| *own != group || is_stopped(member)))
+        })?;
         let groups = self.signal_all(Signal::SIGTERM)?;
         signal(group, Signal::SIGCONT)?;
         let mut statuses = Vec::new();
-        let in_time = until(grace, || self.collect(&groups, &mut statuses));
+        let in_time = until(grace, PAUSE, || self.collect(&groups, &mut statuses));
         self.signal_all(Signal::SIGKILL)?;
         self.child.wait()?;
         Ok(match statuses.iter().find(|status| !status.success()) {
@@ -172,19 +177,6 @@ fn signal(group: Pid, signal: Signal) -> Result<()> {
     }
 }
 
-/// Whether the condition came to hold within the limit.
-fn until(limit: Duration, mut holds: impl FnMut() -> Result<bool>) -> Result<bool> {
-    let deadline = Instant::now() + limit;
-    while !holds()? {
-        if Instant::now() > deadline {
-            return Ok(false);
-        }
-        #[allow(clippy::disallowed_methods, reason = "the pause between two looks at a condition that has a deadline")]
-        std::thread::sleep(PAUSE);
-    }
-    Ok(true)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -197,13 +189,13 @@ mod tests {
         for (end, wanted) in [("; true", "exit status: 3 after SIGTERM"), (" &", "result is not known")] {
             let mut workload =
                 Workload::start(&format!("timeout 60 sh $KONTIKI_DIR/check{end}"), &cluster, "default").unwrap();
-            assert!(until(GRACE, || Ok(fs::metadata(&workload.log)?.len() > 0)).unwrap());
+            assert!(until(GRACE, PAUSE, || Ok(fs::metadata(&workload.log)?.len() > 0)).unwrap());
             if end == " &" {
                 workload.child.wait().unwrap();
             }
             let ended = format!("{:?}", workload.end(GRACE).unwrap());
             assert!(ended.contains(wanted), "{ended}");
-            assert!(until(GRACE, || Ok(members(workload.session)?.is_empty())).unwrap());
+            assert!(until(GRACE, PAUSE, || Ok(members(workload.session)?.is_empty())).unwrap());
         }
     }
 
@@ -230,7 +222,7 @@ mod tests {
             fs::write(dir.path().join("check"), &script).unwrap();
             for command in [&script, "cd $KONTIKI_DIR; sh check; true", "sh -c 'sh $KONTIKI_DIR/check; true' & wait"] {
                 let mut workload = Workload::start(command, &cluster, "default").unwrap();
-                assert!(until(GRACE, || Ok(fs::metadata(&workload.log)?.len() > 0)).unwrap());
+                assert!(until(GRACE, PAUSE, || Ok(fs::metadata(&workload.log)?.len() > 0)).unwrap());
                 let ended = format!("{:?}", workload.end(grace).unwrap());
                 assert!(ended.contains(wanted), "{command} with {at_sigterm}: {ended}");
             }

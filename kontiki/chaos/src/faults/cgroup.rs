@@ -119,8 +119,8 @@ pub(crate) fn lacks(cluster: &Cluster, short: Short) -> Option<String> {
     able().err().map(|error| format!("{error:#}"))
 }
 
-/// Makes the group of a host, with its limit and nobody in it.
-pub(crate) fn make(cluster: &Cluster, host: &str, short: Short, limit: u32) -> Result<()> {
+/// Makes the group of a host with its limit, and moves a process in. What that has already stays counted where it was.
+pub(crate) fn confine(cluster: &Cluster, host: &str, short: Short, limit: u32, process: &Process) -> Result<()> {
     let Hierarchy { mount, version } = short.hierarchy()?;
     let group = group(&mount, cluster, host);
     fs::create_dir_all(&group).with_context(|| format!("cannot create the cgroup {}", group.display()))?;
@@ -134,13 +134,7 @@ pub(crate) fn make(cluster: &Cluster, host: &str, short: Short, limit: u32) -> R
             write(&file, &value)?;
         }
     }
-    Ok(())
-}
-
-/// Puts a process into the group of its host. What it has already stays counted where it was.
-pub(crate) fn enter(cluster: &Cluster, host: &str, short: Short, process: &Process) -> Result<()> {
-    let Hierarchy { mount, .. } = short.hierarchy()?;
-    write(&group(&mount, cluster, host).join("cgroup.procs"), &process.pid().to_string())
+    write(&group.join("cgroup.procs"), &process.pid().to_string())
 }
 
 /// The group that a process is in.

@@ -238,8 +238,7 @@ impl Injection {
 
     fn confine(&self, cluster: &Cluster, short: Short, limit: u32) -> Result<()> {
         for (host, process) in self.hosts.iter().zip(&self.processes) {
-            cgroup::make(cluster, host, short, limit)?;
-            cgroup::enter(cluster, host, short, process)?;
+            cgroup::confine(cluster, host, short, limit, process)?;
         }
         Ok(())
     }

@@ -3,18 +3,11 @@
 //! They act on the veth peer in the bridge's namespace, so the host keeps its address and routes, as with an unplugged
 //! cable.
 
-use std::{
-    fs::File,
-    io::Write as _,
-    net::IpAddr,
-    os::unix::process::CommandExt as _,
-    path::Path,
-    process::{Command, Stdio},
-};
+use std::{fs::File, net::IpAddr, os::unix::process::CommandExt as _, path::Path, process::Command};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use kontiki_access::cluster::Cluster;
-use kontiki_local_cluster::network::FABRIC;
+use kontiki_local_cluster::{network::FABRIC, program};
 use nix::sched::{CloneFlags, setns};
 
 use super::record;
@@ -100,28 +93,15 @@ pub(super) fn run(cluster: &Cluster, program: &str, arguments: &[&str]) -> Resul
         .process_group(0)
         .output()
         .with_context(hint)?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{program} {}: {}", arguments.join(" "), said.trim());
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    program::stdout(&output, &format!("{program} {}", arguments.join(" ")))
 }
 
 /// Runs a command on a host or in the fabric, with this standard input.
 pub(super) fn feed(cluster: &Cluster, place: &str, command: &[&str], input: &str) -> Result<()> {
-    let mut child = Command::new("ip")
-        .args(["netns", "exec", &cluster.netns(place)])
-        .args(command)
-        .stdin(Stdio::piped())
-        .stdout(record::child_lock(cluster)?)
-        .stderr(Stdio::piped())
-        // Ctrl-C must not end what heals.
-        .process_group(0)
-        .spawn()
-        .context("cannot run `ip`: install iproute2 (`apt-get install iproute2`)")?;
-    child.stdin.take().context("a pipe was asked for")?.write_all(input.as_bytes())?;
-
-    let output = child.wait_with_output()?;
-    ensure!(output.status.success(), "{}: {}", command[0], String::from_utf8_lossy(&output.stderr).trim());
-    Ok(())
+    let netns = cluster.netns(place);
+    let arguments = [["netns", "exec", &netns].as_slice(), command].concat();
+    let output = program::feed_ip(&arguments, input, record::child_lock(cluster)?)?;
+    program::stdout(&output, command[0]).map(drop)
 }
 
 /// Moves this thread, and what it starts, into a network namespace.

@@ -56,9 +56,13 @@ pub(crate) fn is_stopped(process: &Process) -> bool {
 
 /// The resident memory that no file backs, which the kernel cannot take back (proc(5), `RssAnon`).
 pub(crate) fn anonymous_bytes(process: &Process) -> Option<u64> {
-    let status = read(process, "status").ok()?;
-    let amount = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
-    Some(amount.trim().strip_suffix(" kB")?.parse::<u64>().ok()? << 10)
+    Some(number_in(&format!("/proc/{}/status", process.pid()), "RssAnon:")? << 10)
+}
+
+/// The number after a label in a file of `/proc`.
+pub(crate) fn number_in(path: &str, label: &str) -> Option<u64> {
+    let text = std::fs::read_to_string(path).ok()?;
+    text.lines().find_map(|line| line.strip_prefix(label)?.split_whitespace().next()?.parse().ok())
 }
 
 /// The text of a file in the directory that /proc has for the process.

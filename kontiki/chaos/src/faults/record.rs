@@ -30,6 +30,7 @@ use super::{
     cgroup::{self, Short},
     clock, delay, descriptors, disasters, drain, filter, harmless, link, overload, pods, process,
 };
+use crate::blocking::{pause, until};
 
 /// How long a killed process may take to be gone.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -141,17 +142,9 @@ fn start_if_ended(cluster: &Cluster, name: &str, role: &str) -> Result<Option<Ch
 /// Ends a process and waits until it has.
 fn kill(process: &Process) -> Result<()> {
     process.signal(Signal::SIGKILL)?;
-    let deadline = Instant::now() + KILL_TIMEOUT;
-    while process.is_alive() {
-        ensure!(Instant::now() < deadline, "process {} did not exit", process.pid());
-        pause();
-    }
+    let has_exited = until(KILL_TIMEOUT, PAUSE, || Ok(!process.is_alive()))?;
+    ensure!(has_exited, "process {} did not exit", process.pid());
     Ok(())
-}
-
-#[allow(clippy::disallowed_methods, reason = "the pause between two looks at a condition that has a deadline")]
-fn pause() {
-    std::thread::sleep(PAUSE);
 }
 
 /// The directory of everything that `kontiki chaos` keeps in a cluster's directory.
@@ -297,14 +290,9 @@ pub(super) fn child_lock(cluster: &Cluster) -> Result<File> {
 }
 
 fn wait_for_children(cluster: &Cluster) -> Result<()> {
-    let (file, deadline) = (open_lock(cluster, "children.lock")?, Instant::now() + KILL_TIMEOUT);
-    while file.try_lock().is_err() {
-        ensure!(
-            Instant::now() < deadline,
-            "an `ip`, `cp`, `tc` or `nft` of an earlier run hangs: end it, then heal again"
-        );
-        pause();
-    }
+    let file = open_lock(cluster, "children.lock")?;
+    let is_locked = until(KILL_TIMEOUT, PAUSE, || Ok(file.try_lock().is_ok()))?;
+    ensure!(is_locked, "an `ip`, `cp`, `tc` or `nft` of an earlier run hangs: end it, then heal again");
     file.unlock().context("cannot unlock children.lock")
 }
 
@@ -331,7 +319,7 @@ pub(crate) fn hold_with_timeout(cluster: &Cluster) -> Result<Option<Hold>> {
     let deadline = Instant::now() + HOLD_TIMEOUT;
     loop {
         match hold(cluster)? {
-            None if Instant::now() < deadline => pause(),
+            None if Instant::now() < deadline => pause(PAUSE),
             held => return Ok(held),
         }
     }

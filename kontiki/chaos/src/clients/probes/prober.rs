@@ -12,7 +12,8 @@ use kontiki_access::cluster::Cluster;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::{PERIOD, Probe, Probed, STEADY, Sample, pause};
+use super::{PERIOD, Probe, Probed, STEADY, Sample};
+use crate::blocking::pause;
 
 /// A running probe.
 pub(crate) struct Prober {

@@ -20,8 +20,11 @@ use parking_lot::Mutex;
 use rustix::fs::{MemfdFlags, memfd_create};
 use tokio_util::sync::CancellationToken;
 
-use super::{hit_hosts, pause};
-use crate::faults::{process, record};
+use super::hit_hosts;
+use crate::{
+    blocking::pause,
+    faults::{process, record},
+};
 
 /// Between two looks at a command that runs.
 const POLL: Duration = Duration::from_millis(5);

@@ -20,7 +20,7 @@ use rustix::fs::{Mode, OFlags};
 
 use super::Pod;
 use crate::{
-    faults::{cgroup, step::Options},
+    faults::{cgroup, process::number_in, step::Options},
     fields::Percent,
 };
 
@@ -204,14 +204,6 @@ impl Drop for Stress {
         self.child.kill().ok();
         self.child.wait().ok();
     }
-}
-
-/// The number after a label in a file of /proc.
-fn number_in(path: &str, label: &str) -> Option<u64> {
-    fs::read_to_string(path)
-        .ok()?
-        .lines()
-        .find_map(|line| line.strip_prefix(label)?.split_whitespace().next()?.parse().ok())
 }
 
 /// The process's own work. It begins with the first byte of its input, once it is in the cgroups.
