@@ -206,6 +206,15 @@ pub fn decide(request: Request, current: Option<Plan>, facts: &Facts, revision: 
     }
 }
 
+/// A service, and its report on the current attempt if it has sent one.
+type Reported<'a> = (&'a Service, Option<&'a Report>);
+
+/// The first master whose report fits.
+fn master_with<'a>(services: &[Reported<'a>], fits: impl Fn(Option<&Report>) -> bool) -> Option<&'a Service> {
+    let found = services.iter().find(|(service, report)| matches!(service, Service::Master(_)) && fits(*report));
+    found.map(|(master, _)| *master)
+}
+
 impl Facts {
     fn report(&self, service: &Service) -> Option<&Report> {
         self.services.iter().find(|(other, _)| other == service)?.1.as_ref()
@@ -262,7 +271,7 @@ impl Plan {
     }
 
     /// The services that take part, each with its report of this attempt.
-    fn current<'a>(&self, facts: &'a Facts) -> Vec<(&'a Service, Option<&'a Report>)> {
+    fn current<'a>(&self, facts: &'a Facts) -> Vec<Reported<'a>> {
         let included = facts.services.iter().filter(|(service, _)| !self.skips(service));
         included.map(|(service, report)| (service, report.as_ref().filter(|it| it.attempt == self.attempt))).collect()
     }
@@ -270,7 +279,7 @@ impl Plan {
     /// The rows of [`Status::services`].
     pub fn describe(&self, facts: &Facts) -> Vec<[String; 3]> {
         let is_back = matches!(self.phase, Phase::RollingBack | Phase::RolledBack);
-        let row = |(service, report): (&Service, Option<&Report>)| {
+        let row = |(service, report): Reported<'_>| {
             let state = match report {
                 _ if self.turn.as_ref() == Some(service) => ServiceState::Restarting,
                 _ if self.phase == Phase::Committed => ServiceState::Committed,
@@ -316,15 +325,10 @@ impl Plan {
         match self.phase {
             Phase::Upgrading => self.upgrade(facts, services),
             Phase::RollingBack => self.roll_back(facts, &services),
-            Phase::Committing => {
-                let keeps = |(service, report): &&(&Service, Option<&Report>)| {
-                    matches!(service, Service::Master(_)) && report.is_none_or(|it| it.can_return)
-                };
-                match services.iter().find(keeps) {
-                    Some((master, _)) => self.wait(facts, 1, format!("{master} does not confirm the commit")),
-                    None => Step::Commit(self.enter(Phase::Committed)),
-                }
-            }
+            Phase::Committing => match master_with(&services, |report| report.is_none_or(|it| it.can_return)) {
+                Some(master) => self.wait(facts, 1, format!("{master} does not confirm the commit")),
+                None => Step::Commit(self.enter(Phase::Committed)),
+            },
             _ => self.trial(facts, &services),
         }
     }
@@ -338,11 +342,9 @@ impl Plan {
         Some(plan)
     }
 
-    fn trial(&self, facts: &Facts, services: &[(&Service, Option<&Report>)]) -> Step {
-        let has_left = |(service, report): &&(&Service, Option<&Report>)| {
-            matches!(service, Service::Master(_)) && report.is_some_and(|it| !it.has_switched && !it.can_return)
-        };
-        if let Some((master, _)) = services.iter().find(has_left) {
+    fn trial(&self, facts: &Facts, services: &[Reported<'_>]) -> Step {
+        let has_left = |report: Option<&Report>| report.is_some_and(|it| !it.has_switched && !it.can_return);
+        if let Some(master) = master_with(services, has_left) {
             return Step::Store(self.stop(format!("{master} does not run the new binary")));
         }
         // A wrong clock may have put `commit_at` too late.
@@ -352,16 +354,14 @@ impl Plan {
         if is_over && facts.problems.is_empty() { Step::Store(self.enter(Phase::Committing)) } else { Step::Wait(0) }
     }
 
-    fn upgrade(&self, facts: &Facts, mut services: Vec<(&Service, Option<&Report>)>) -> Step {
-        let refuses = |report: &Option<&Report>| report.is_some_and(|it| it.refuses && !it.has_switched);
-        if let Some((master, _)) =
-            services.iter().find(|(it, report)| matches!(it, Service::Master(_)) && refuses(report))
-        {
+    fn upgrade(&self, facts: &Facts, mut services: Vec<Reported<'_>>) -> Step {
+        let refuses = |report: Option<&Report>| report.is_some_and(|it| it.refuses && !it.has_switched);
+        if let Some(master) = master_with(&services, refuses) {
             let why =
                 format!("{master} has --disable-upgrade: install the package there by hand, or remove the setting");
             return Step::Store(self.stop(why));
         }
-        services.retain(|(_, report)| !refuses(report));
+        services.retain(|(_, report)| !refuses(*report));
         let lacks = |report: &Option<&Report>| report.is_none_or(|it| !it.has_fetched && !it.has_switched);
         let unprepared: Vec<_> = services.iter().filter(|(_, report)| lacks(report)).collect();
         if let Some((service, report)) = unprepared.first() {
@@ -388,7 +388,7 @@ impl Plan {
     }
 
     /// Nodes return before the masters, so that no agent is newer than a master.
-    fn roll_back(&self, facts: &Facts, services: &[(&Service, Option<&Report>)]) -> Step {
+    fn roll_back(&self, facts: &Facts, services: &[Reported<'_>]) -> Step {
         let is_master = |service: &Service| matches!(service, Service::Master(_));
         let returning = services.iter().filter(|(_, report)| report.is_some_and(|it| it.can_return));
         let (masters, nodes): (Vec<&Service>, Vec<_>) = returning.map(|(it, _)| *it).partition(|it| is_master(it));
@@ -410,10 +410,8 @@ impl Plan {
 
     /// Once a master has returned, only the nodes that are about to report are worth waiting for.
     fn patience_with_silent_nodes(&self, facts: &Facts) -> Duration {
-        let has_returned = |(service, report): &(&Service, Option<&Report>)| {
-            matches!(service, Service::Master(_)) && report.is_some_and(|it| !it.can_return)
-        };
-        if self.current(facts).iter().any(has_returned) { REPORT_DELAY } else { SILENCE_MAX }
+        let returned = master_with(&self.current(facts), |report| report.is_some_and(|it| !it.can_return));
+        if returned.is_some() { REPORT_DELAY } else { SILENCE_MAX }
     }
 
     /// No master restarts while another is unhealthy, unless it is unhealthy itself and is to return.
