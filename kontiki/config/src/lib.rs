@@ -73,6 +73,11 @@ pub fn disable_agent_flag() -> Arg {
     with_variable(flag.help("Run no pods on this master"))
 }
 
+/// Whether a flag's value is the name of a file.
+pub fn names_file(flag: &Arg) -> bool {
+    flag.get_value_names().unwrap_or_default().iter().any(|name| name.as_str() == "FILE")
+}
+
 /// Values by key, as they would be written after the flags.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Config(pub BTreeMap<String, Vec<String>>);

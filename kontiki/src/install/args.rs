@@ -7,7 +7,7 @@ use clap::{
     parser::ValueSource,
 };
 use kontiki_backup::location::Location;
-use kontiki_config::{Config, Service};
+use kontiki_config::{Config, Service, names_file};
 
 /// What `kontiki install` was asked for.
 #[derive(Clone)]
@@ -90,8 +90,7 @@ fn flags(service: Service) -> Vec<(String, Arg)> {
 }
 
 fn is_path(flag: &Arg) -> bool {
-    let names = flag.get_value_names().unwrap_or_default();
-    flag.get_value_hint() == ValueHint::AnyPath || names.iter().any(|name| name.as_str() == "FILE")
+    flag.get_value_hint() == ValueHint::AnyPath || names_file(flag)
 }
 
 impl Args for InstallArgs {

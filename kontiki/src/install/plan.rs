@@ -5,7 +5,7 @@ use std::{io::Read as _, path::Path};
 use anyhow::{Context as _, Result, bail, ensure};
 use kontiki_admin::restore::Backup;
 use kontiki_agent::AgentArgs;
-use kontiki_config::{Config, Service};
+use kontiki_config::{Config, Service, names_file};
 use kontiki_master::ServerArgs;
 
 use crate::install::args::InstallArgs;
@@ -96,8 +96,6 @@ impl Plan {
 
     /// The files that a service's flags name.
     pub(super) fn files_of(&self, service: Service) -> Vec<&str> {
-        let names_file =
-            |flag: &clap::Arg| flag.get_value_names().is_some_and(|names| names.iter().any(|it| it.as_str() == "FILE"));
         service
             .flags()
             .iter()

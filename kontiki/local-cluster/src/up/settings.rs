@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use clap::Args as _;
 use kontiki_access::cluster::{PODS_V6, SERVICES_V6};
 use kontiki_agent::AgentArgs;
-use kontiki_config::{Config, Service};
+use kontiki_config::{Config, Service, names_file};
 use kontiki_host::files;
 use serde::{Deserialize, Serialize};
 
@@ -183,8 +183,11 @@ fn server_flags(given: &[String]) -> Result<Vec<String>> {
             if is_switch { ["true", "false"].contains(&value) } else { flag.contains('=') },
             "write --{name}=VALUE"
         );
-        let is_file = known.get_value_names().unwrap_or_default().iter().any(|name| name.as_str() == "FILE");
-        let value = if is_file { std::path::absolute(value)?.to_string_lossy().into_owned() } else { value.to_owned() };
+        let value = if names_file(known) {
+            std::path::absolute(value)?.to_string_lossy().into_owned()
+        } else {
+            value.to_owned()
+        };
         config.0.entry(name.to_owned()).or_default().push(value);
     }
     kontiki_master::check_access_flags(&config.args_of::<kontiki_master::ServerArgs>(Service::Server)?)?;
