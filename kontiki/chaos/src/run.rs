@@ -40,6 +40,7 @@ use crate::{
         pods::Pod,
         record::{self, Undo},
     },
+    observer::Observer,
     oracles::{
         self,
         evidence::{API_WRITER, Evidence, Written, rebooted},
@@ -135,7 +136,7 @@ async fn execute<T>(
         session.write_lightly(plan.scenario.length);
         machine::use_all_descriptors();
     }
-    let observer = session.observe(cluster);
+    let observer = Observer::start(cluster, &session.access);
     let driver = Driver::new(cluster, &session, &observer, plan, say).await?;
     preflight::healthy(cluster, &observer, &session.kube).await?;
     for (name, pod) in plan.scenario.checks.iter().filter_map(|check| Some((&check.name, check.job.clone()?))) {

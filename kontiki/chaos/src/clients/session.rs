@@ -32,7 +32,6 @@ use super::{
 use crate::{
     api::{Api, PAUSE, TIMEOUT, until},
     faults::pods::Pod,
-    observer::Observer,
 };
 
 /// What a run's keys begin with, and the names of its namespaces.
@@ -90,11 +89,6 @@ impl Session {
     /// Slows the writers for a run of this length, so that their own objects do not fill small masters.
     pub(crate) fn write_lightly(&mut self, length: Duration) {
         self.place.period = (length / LIGHT_WRITES).clamp(PERIOD, PERIOD_MAX);
-    }
-
-    /// Begins to ask who leads.
-    pub(crate) fn observe(&self, cluster: &Cluster) -> Observer {
-        Observer::start(cluster, &self.access)
     }
 
     /// Makes the run's namespace, and begins to watch.

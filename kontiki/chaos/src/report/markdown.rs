@@ -45,7 +45,7 @@ fn promises(report: &Report<'_>) -> String {
         page.push_str(&row([finding.promise.to_owned(), outcome]));
     }
     for (heads, rows) in tables(report.evidence).iter().filter_map(|(_, table)| table.split_first()) {
-        page.push_str(&format!("\n{}{}", row(heads.iter().cloned()), row(heads.iter().map(|_| "---".to_owned()))));
+        page.push_str(&header(heads));
         page.extend(rows.iter().cloned().map(row));
     }
 
@@ -53,7 +53,7 @@ fn promises(report: &Report<'_>) -> String {
     let heads: Vec<String> =
         writers.map(|writer| format!("gap through the {}: median, 99 %, worst", writer.name)).collect();
     let heads = [vec!["fault".to_owned(), "times".to_owned()], heads].concat();
-    page.push_str(&format!("\n{}{}", row(heads.iter().cloned()), row(heads.iter().map(|_| "---".to_owned()))));
+    page.push_str(&header(&heads));
     for kind in gaps::by_kind(report.evidence) {
         let cells = [kind.name, kind.times.to_string()].into_iter();
         page.push_str(&row(cells.chain(kind.gaps.iter().map(|gaps| gaps.join(", ")))));
@@ -64,6 +64,11 @@ fn promises(report: &Report<'_>) -> String {
 /// The summary of a run without a verdict.
 pub(super) fn unfinished(why: &str) -> String {
     format!("**No verdict.**\n\n    {}\n", why.replace('\n', "\n    "))
+}
+
+/// Begins a table.
+fn header(heads: &[String]) -> String {
+    format!("\n{}{}", row(heads.iter().cloned()), row(heads.iter().map(|_| "---".to_owned())))
 }
 
 fn row(cells: impl IntoIterator<Item = String>) -> String {

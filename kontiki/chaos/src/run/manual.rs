@@ -117,7 +117,7 @@ pub(crate) async fn timed(
     record::use_own(std::process::id());
     let _guard = Guard::start(&cluster, Some(std::process::id()))?;
     let session = Session::open(&cluster, 0).await?;
-    let observer = session.observe(&cluster);
+    let observer = Observer::start(&cluster, &session.access);
     let mut driver = Driver::new(&cluster, &session, &observer, &plan, say).await?;
     driver.output = args.output;
     let injected = driver.inject(&plan.scenario.steps[0], Duration::ZERO).await?;
