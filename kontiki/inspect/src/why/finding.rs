@@ -9,53 +9,94 @@ use crate::any_kind::Subject;
 /// Of a detail, in characters.
 const DETAIL_MAX: usize = 600;
 
-macro_rules! causes {
-    ($($variant:ident $id:literal)*) => {
-        /// What is the matter. docs/how-to/why.md lists them.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub(super) enum Cause { $($variant),* }
-
-        impl Cause {
-            #[cfg(test)]
-            pub(super) const ALL: &[Self] = &[$(Self::$variant),*];
-
-            pub(super) fn id(self) -> &'static str {
-                match self { $(Self::$variant => $id),* }
-            }
-        }
-    };
-}
-
-causes! {
-    Healthy "healthy" Dependent "dependent" Unknown "unknown" InProgress "in-progress" Condition "condition"
-    Undecodable "undecodable" Annotation "annotation" Cluster "cluster"
-    SchedulingGate "scheduling-gate" NoScheduler "no-scheduler" NoNodes "no-nodes" Insufficient "insufficient-resources"
-    NodeSelector "node-selector" Taint "taint" Cordoned "cordoned" HostPort "host-port" PodAffinity "pod-affinity"
-    VolumePlacement "volume-placement" ResourceClaim "resource-claim" NoDevices "no-devices" Unschedulable "unschedulable"
-    NodeMissing "node-missing" NodeNotReady "node-not-ready" NodePressure "node-pressure" NodeSick "node-sick"
-    NodeNetwork "node-network"
-    Unsupported "unsupported" PodFailed "pod-failed" Sandbox "sandbox" Mount "mount" SlowStart "slow-start"
-    ImagePull "image-pull" MissingConfig "missing-config" ContainerConfig "container-config" StartError "start-error"
-    Crash "crash" Exits "exits" OutOfMemory "out-of-memory" Hook "post-start-hook" Liveness "liveness-probe"
-    Startup "startup-probe" Readiness "readiness-probe" ReadinessGate "readiness-gate"
-    DevicePlugin "device-plugin"
-    Paused "paused" Quota "quota" CreateRefused "create-refused" JobFailed "job-failed"
-    ChartFailed "chart-failed" ChartIgnored "chart-ignored"
-    Selector "selector" ScaledToZero "scaled-to-zero" TargetPort "target-port" NoEndpoints "no-endpoints"
-    NetworkPolicy "network-policy" NoAddress "no-address"
-    IngressClass "ingress-class" MissingService "missing-service" InvalidBackend "invalid-backend"
-    Certificate "certificate" RouteRefused "route-refused" RouteConflict "route-conflict"
-    NoAuthenticator "no-authenticator" InvalidUser "invalid-user" Acme "acme"
-    NotAttached "not-attached" ReferenceGrant "reference-grant"
-    MissingClaim "missing-claim" StorageClass "storage-class" NoVolume "no-volume" Provisioning "provisioning"
-    NoConsumer "no-consumer" ClaimLost "claim-lost" ClaimInUse "claim-in-use" Backup "backup"
-    Finalizer "finalizer" NamespaceContent "namespace-content" ApiUnavailable "api-unavailable"
-}
-
-impl Serialize for Cause {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(self.id())
-    }
+/// What is the matter. docs/how-to/why.md lists them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[cfg_attr(test, derive(clap::ValueEnum))]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Cause {
+    Healthy,
+    Dependent,
+    Unknown,
+    InProgress,
+    Condition,
+    Undecodable,
+    Annotation,
+    Cluster,
+    SchedulingGate,
+    NoScheduler,
+    NoNodes,
+    #[serde(rename = "insufficient-resources")]
+    Insufficient,
+    NodeSelector,
+    Taint,
+    Cordoned,
+    HostPort,
+    PodAffinity,
+    VolumePlacement,
+    ResourceClaim,
+    NoDevices,
+    Unschedulable,
+    NodeMissing,
+    NodeNotReady,
+    NodePressure,
+    NodeSick,
+    NodeNetwork,
+    Unsupported,
+    PodFailed,
+    Sandbox,
+    Mount,
+    SlowStart,
+    ImagePull,
+    MissingConfig,
+    ContainerConfig,
+    StartError,
+    Crash,
+    Exits,
+    OutOfMemory,
+    #[serde(rename = "post-start-hook")]
+    Hook,
+    #[serde(rename = "liveness-probe")]
+    Liveness,
+    #[serde(rename = "startup-probe")]
+    Startup,
+    #[serde(rename = "readiness-probe")]
+    Readiness,
+    ReadinessGate,
+    DevicePlugin,
+    Paused,
+    Quota,
+    CreateRefused,
+    JobFailed,
+    ChartFailed,
+    ChartIgnored,
+    Selector,
+    ScaledToZero,
+    TargetPort,
+    NoEndpoints,
+    NetworkPolicy,
+    NoAddress,
+    IngressClass,
+    MissingService,
+    InvalidBackend,
+    Certificate,
+    RouteRefused,
+    RouteConflict,
+    NoAuthenticator,
+    InvalidUser,
+    Acme,
+    NotAttached,
+    ReferenceGrant,
+    MissingClaim,
+    StorageClass,
+    NoVolume,
+    Provisioning,
+    NoConsumer,
+    ClaimLost,
+    ClaimInUse,
+    Backup,
+    Finalizer,
+    NamespaceContent,
+    ApiUnavailable,
 }
 
 /// What is the matter with one object.

@@ -152,20 +152,20 @@ fn visit_problems(
     lists: &[(&Type, Option<&[Object]>)],
     mut visit: impl FnMut(Finding),
 ) {
-    let mut shown = BTreeSet::<(Subject, &str)>::new();
+    let mut shown = BTreeSet::<(Subject, Cause)>::new();
     for &(r#type, objects) in lists {
         for finding in
             objects.into_iter().flatten().flat_map(|object| examine(world, namespace, r#type, object)).flatten()
         {
             let known = shown.len();
-            shown.extend(finding.leaves().into_iter().map(|leaf| (leaf.object.clone(), leaf.cause.id())));
+            shown.extend(finding.leaves().into_iter().map(|leaf| (leaf.object.clone(), leaf.cause)));
             if shown.len() > known || PRIMARY.contains(&r#type) {
                 visit(finding);
             }
         }
     }
     for finding in world.undecodable().iter().map(|(it, error)| cluster::undecodable(it, error)) {
-        if shown.insert((finding.object.clone(), finding.cause.id())) {
+        if shown.insert((finding.object.clone(), finding.cause)) {
             visit(finding);
         }
     }

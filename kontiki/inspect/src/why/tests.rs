@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use kontiki_admin::problems::Topic;
 use serde_json::json;
+use clap::ValueEnum as _;
 
 use super::*;
 use crate::any_kind::{Catalog, Type};
@@ -11,6 +12,13 @@ use crate::any_kind::{Catalog, Type};
 const TABLE: &str = include_str!("tests/clusters.txt");
 const GUIDE: &str = include_str!("../../../../docs/how-to/why.md");
 const NOW: &str = "2030-01-01T12:00:00Z";
+
+impl Cause {
+    /// The name in JSON and in the manual.
+    fn id(self) -> &'static str {
+        json!(self).as_str().unwrap().to_owned().leak()
+    }
+}
 
 struct Case {
     title: &'static str,
@@ -182,7 +190,7 @@ fn every_cause_has_a_cluster_and_is_documented() {
     let mut tested: BTreeSet<&str> = cases().iter().filter_map(|case| case.title.split(':').next()).collect();
     // It is about no object, and has a test of its own.
     tested.insert(Cause::Cluster.id());
-    assert_eq!(tested, Cause::ALL.iter().map(|cause| cause.id()).collect());
+    assert_eq!(tested, Cause::value_variants().iter().map(|cause| cause.id()).collect());
     for cause in tested {
         assert!(GUIDE.contains(&format!("`{cause}`")), "{cause} is not in docs/how-to/why.md");
     }
