@@ -26,7 +26,7 @@ fn status(certificate: &Generic) -> AcmeCertificateStatus {
 /// The finding for one of the controller's reasons. There is none for a Secret that is left to somebody else.
 fn of_reason(it: &Subject, reason: &str) -> Option<Finding> {
     match reason {
-        PENDING => Some(Finding::new(it, Cause::InProgress, "waits for a certificate")),
+        PENDING => Some(Finding::in_progress(it, "waits for a certificate")),
         REFUSED => Some(Finding::new(it, Cause::Acme, "asks for a certificate that is not ordered")),
         FAILED => Some(Finding::new(it, Cause::Acme, "gets no certificate from the CA").fix(format!(
             "remove that cause; each host must lead here on port 80. A new value of the annotation {RETRY} on the \
@@ -40,11 +40,11 @@ fn of_reason(it: &Subject, reason: &str) -> Option<Finding> {
 pub(super) fn diagnose(it: &Subject, certificate: &Generic) -> Finding {
     let status = status(certificate);
     let Some(ready) = condition::find(&status.conditions, READY) else {
-        return Finding::new(it, Cause::InProgress, "waits for the ACME controller");
+        return Finding::in_progress(it, "waits for the ACME controller");
     };
     let finding = of_reason(it, &ready.reason).unwrap_or_else(|| match ready.status {
-        Status::True => Finding::new(it, Cause::Healthy, "is issued"),
-        Status::Unknown => Finding::new(it, Cause::Healthy, "is not ordered or renewed"),
+        Status::True => Finding::healthy(it, "is issued"),
+        Status::Unknown => Finding::healthy(it, "is not ordered or renewed"),
         Status::False => Finding::new(it, Cause::Acme, "is not ordered"),
     });
     let expiry = status.expiration_time.map(|time| format!("the certificate in the Secret is valid until {}", time.0));

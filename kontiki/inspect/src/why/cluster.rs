@@ -77,9 +77,7 @@ pub(super) fn node(node: &Node) -> Finding {
         let finding = Finding::new(&it, Cause::NodeSick, "cannot start pods").detail(sick.message);
         return finding.fix("repair that, and the node takes pods again by itself");
     }
-    Finding::new(
-        &it,
-        Cause::Healthy,
+    Finding::healthy(&it,
         if node.spec.or_empty().unschedulable == Some(true) { "is ready, and cordoned" } else { "is ready" },
     )
 }
@@ -114,7 +112,7 @@ pub(super) fn deletion(world: &World, it: &Subject, metadata: &ObjectMeta) -> Fi
     let finalizers: Vec<&str> = metadata.finalizers.or_empty().iter().map(String::as_str).collect();
     let overdue = world.age(&metadata.deletion_timestamp);
     if finalizers.is_empty() {
-        return Finding::new(it, Cause::InProgress, "is being deleted");
+        return Finding::in_progress(it, "is being deleted");
     }
     // Kubernetes' own finalizers have controllers that run here.
     let is_built_in = |finalizer: &&str| {
@@ -122,7 +120,7 @@ pub(super) fn deletion(world: &World, it: &Subject, metadata: &ObjectMeta) -> Fi
     };
     let message = format!("is being deleted, and waits for the finalizer {}", finalizers.join(", "));
     if finalizers.iter().all(is_built_in) && overdue < FINALIZER_SECONDS {
-        return Finding::new(it, Cause::InProgress, message);
+        return Finding::in_progress(it, message);
     }
     if finalizers == ["foregroundDeletion"] {
         return Finding::new(it, Cause::Finalizer, message)
@@ -136,7 +134,7 @@ pub(super) fn deletion(world: &World, it: &Subject, metadata: &ObjectMeta) -> Fi
 pub(super) fn namespace(world: &World, namespace: &Namespace) -> Finding {
     let it = subject(namespace);
     if !is_deleted(&namespace.metadata) {
-        return Finding::new(&it, Cause::Healthy, "is active");
+        return Finding::healthy(&it, "is active");
     }
     let said = |r#type| Some(namespace.condition(r#type)).filter(|it| it.is_true()).map(|it| it.message);
     let mut causes = Vec::new();
@@ -199,7 +197,7 @@ pub(super) fn namespace(world: &World, namespace: &Namespace) -> Finding {
 pub(super) fn api_service(world: &World, api_service: &APIService) -> Finding {
     let (it, available) = (subject(api_service), api_service.condition("Available"));
     let Some(service) = api_service.spec.or_empty().service.as_ref().filter(|_| !available.is_true()) else {
-        return Finding::new(&it, Cause::Healthy, "is available");
+        return Finding::healthy(&it, "is available");
     };
     let service = Subject::new(&SERVICES, service.namespace.or_empty(), service.name.or_empty());
     let cause = follow(world, &service, || (Cause::MissingService, "install that API server again".to_owned()));
@@ -231,7 +229,7 @@ pub(super) fn conditions(it: &Subject, status: &Value) -> Finding {
     };
     let causes: Vec<Finding> = status.conditions().iter().chain(of_parts).filter(is_bad).map(describe).collect();
     match causes.is_empty() {
-        true => Finding::new(it, Cause::Healthy, "exists, and reports no failing condition"),
+        true => Finding::healthy(it, "exists, and reports no failing condition"),
         false => Finding::because(it, "reports problems", causes),
     }
 }

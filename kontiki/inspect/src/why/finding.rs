@@ -132,6 +132,15 @@ impl Finding {
         }
     }
 
+    pub(super) fn healthy(object: &Subject, message: impl Into<String>) -> Self {
+        Self::new(object, Cause::Healthy, message)
+    }
+
+    /// Nothing is wrong yet: the object waits for something that usually happens by itself.
+    pub(super) fn in_progress(object: &Subject, message: impl Into<String>) -> Self {
+        Self::new(object, Cause::InProgress, message)
+    }
+
     /// A symptom of other findings. If that is only one about the same object, it says enough.
     pub(super) fn because(object: &Subject, message: impl Into<String>, mut causes: Vec<Self>) -> Self {
         if causes.len() == 1 && causes[0].object == *object {

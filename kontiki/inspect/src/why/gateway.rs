@@ -122,7 +122,7 @@ fn backends(world: &World, it: &Subject, object: &Generic) -> Vec<Finding> {
 
 fn unclaimed(world: &World, it: &Subject, route: &Generic) -> Finding {
     if world.age(&route.metadata.creation_timestamp) < CONTROLLER_SECONDS {
-        return Finding::new(it, Cause::InProgress, "waits for its controller");
+        return Finding::in_progress(it, "waits for its controller");
     }
     Finding::new(it, Cause::NotAttached, "is attached to nothing: no controller reports on it")
         .fix("name an existing Gateway in parentRefs, and check that the controller of its class runs")

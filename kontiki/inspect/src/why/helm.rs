@@ -74,9 +74,9 @@ fn examine(world: &World, it: &Subject, chart: &Generic, goal: &str) -> Finding 
     if cause.needs_attention() {
         Finding::because(it, format!("is not {goal} yet"), vec![cause])
     } else if job.condition("Complete").is_true() && !is_replaced {
-        Finding::new(it, Cause::Healthy, "is installed")
+        Finding::healthy(it, "is installed")
     } else {
-        Finding::new(it, Cause::InProgress, format!("is being {goal}"))
+        Finding::in_progress(it, format!("is being {goal}"))
     }
 }
 
@@ -89,6 +89,6 @@ fn without_job(world: &World, it: &Subject, chart: &Generic, goal: &str) -> Find
             Finding::new(it, Cause::ChartIgnored, format!("is left to {other}, which has made no Job for it"))
                 .fix(format!("run that controller, or: kubectl annotate {} {MANAGED_BY}-", it.arguments()))
         }
-        _ => Finding::new(it, Cause::InProgress, format!("is being {goal}")),
+        _ => Finding::in_progress(it, format!("is being {goal}")),
     }
 }

@@ -16,15 +16,9 @@ use k8s_openapi::api::{
 use kontiki_api::host_claim::HostClaim;
 use serde::Serialize;
 
-use super::{
-    Cause, Finding, Found, World, cluster,
-    fields::{OrEmpty as _, annotation, name},
-    follow,
-    object::{Kind, Object, SECRETS, SERVICES, subject},
-};
-use crate::any_kind::{Subject, Type};
+use super::{Cause, Finding, Found, World, cluster, fields::{OrEmpty as _, annotation, name}, follow, object::{Kind, Object, SECRETS, SERVICES, subject}, own_kinds::HOST_CLAIMS};
+use crate::any_kind::Subject;
 
-static HOST_CLAIMS: Type = Type::new(kontiki_api::API_VERSION, "HostClaim", "hostclaims", false);
 const CONTROLLER: &str = "kontiki.io/ingress-controller";
 /// A controller gives an address well within this time.
 const CONTROLLER_SECONDS: i64 = 60;
@@ -143,13 +137,11 @@ pub(super) fn diagnose(world: &World, object: &Ingress) -> Finding {
     let problem = if is_only_acme { "needs a certificate" } else { "cannot serve all of its routes" };
     match addresses.first() {
         _ if !causes.is_empty() => Finding::because(&it, problem, causes),
-        Some(address) => Finding::new(
-            &it,
-            Cause::Healthy,
+        Some(address) => Finding::healthy(&it,
             format!("is served at {}{}", address.ip.or_empty(), address.hostname.or_empty()),
         ),
         None if world.age(&object.metadata.creation_timestamp) < CONTROLLER_SECONDS => {
-            Finding::new(&it, Cause::InProgress, "waits for its address")
+            Finding::in_progress(&it, "waits for its address")
         }
         None => Finding::new(&it, Cause::NoAddress, "has no address").fix(format!(
             "check that the controller of its class runs; see the events in `kubectl describe {}`",

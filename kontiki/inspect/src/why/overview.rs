@@ -191,7 +191,7 @@ fn examine(world: &World, namespace: &str, r#type: &Type, object: &Object) -> [O
             return [own_kinds::failure(&it, other), None];
         }
         _ if is_skipped => return [None, None],
-        Object::Pod(pod) if pod::is_fine(world, pod) => Finding::new(&it, Cause::Healthy, ""),
+        Object::Pod(pod) if pod::is_fine(world, pod) => Finding::healthy(&it, ""),
         _ => diagnose(world, &it, object),
     };
     // Scaling to zero is how an application is parked. An Ingress or a route that still leads to it is a problem.

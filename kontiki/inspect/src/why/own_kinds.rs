@@ -13,7 +13,7 @@ use crate::any_kind::{Subject, Type};
 pub(super) static BACKUP_POLICIES: Type = Type::new(API_VERSION, "VolumeBackupPolicy", "volumebackuppolicies", true);
 pub(super) static CLUSTER_STATUSES: Type = Type::new(API_VERSION, "ClusterStatus", "clusterstatuses", false);
 static BACKUPS: Type = Type::new(API_VERSION, "VolumeBackup", "volumebackups", true);
-static HOST_CLAIMS: Type = Type::new(API_VERSION, "HostClaim", "hostclaims", false);
+pub(super) static HOST_CLAIMS: Type = Type::new(API_VERSION, "HostClaim", "hostclaims", false);
 pub(super) static NODE_STORAGES: Type = Type::new(API_VERSION, "NodeStorage", "nodestorages", false);
 static REHEARSALS: Type = Type::new(API_VERSION, "BackupRehearsal", "backuprehearsals", false);
 pub(super) static RESTORES: Type = Type::new(API_VERSION, "VolumeRestore", "volumerestores", false);
@@ -77,9 +77,9 @@ pub(super) fn diagnose(it: &Subject, object: &Generic) -> Finding {
         (Some(failure), _) if failure.object == *it => failure,
         (Some(failure), _) => Finding::because(it, "is not ready", vec![failure]),
         (None, Some(ready)) if ready.status == Status::True => {
-            Finding::new(it, Cause::Healthy, "is ready").detail(ready.message)
+            Finding::healthy(it, "is ready").detail(ready.message)
         }
-        (None, Some(ready)) => Finding::new(it, Cause::InProgress, "is not ready yet").detail(ready.message),
-        (None, None) => Finding::new(it, Cause::InProgress, "waits for its controller"),
+        (None, Some(ready)) => Finding::in_progress(it, "is not ready yet").detail(ready.message),
+        (None, None) => Finding::in_progress(it, "waits for its controller"),
     }
 }

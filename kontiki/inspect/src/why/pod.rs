@@ -108,7 +108,7 @@ fn main_finding(world: &World, pod: &Pod) -> Finding {
     let node = node_name(pod);
     if is_fine(world, pod) {
         let message = if is_finished(pod) { "has completed".to_owned() } else { format!("is ready on node {node}") };
-        return Finding::new(&it, Cause::Healthy, message);
+        return Finding::healthy(&it, message);
     }
     let is_deleted = is_deleted(&pod.metadata);
     if !node.is_empty()
@@ -166,7 +166,7 @@ fn deletion(world: &World, it: &Subject, pod: &Pod) -> Finding {
         return finding.fix(format!("see the events in `kubectl describe {}`, and the agent's log", it.arguments()));
     }
     if is_stopping && overdue < 0 {
-        return Finding::new(it, Cause::InProgress, "is being deleted");
+        return Finding::in_progress(it, "is being deleted");
     }
     cluster::deletion(world, it, &pod.metadata)
 }
@@ -242,7 +242,7 @@ fn not_started(world: &World, pod: &Pod) -> Finding {
         None => ("is starting".to_owned(), world.age(&pod.condition("PodScheduled").since)),
     };
     match age {
-        ..TIMEOUT_SECONDS => Finding::new(&it, Cause::InProgress, doing),
+        ..TIMEOUT_SECONDS => Finding::in_progress(&it, doing),
         age => {
             Finding::new(&it, Cause::SlowStart, format!("{doing}, for {} now", apimachinery::time::human_duration(age)))
                 .fix(format!("see its logs, and the events in `kubectl describe {}`", it.arguments()))

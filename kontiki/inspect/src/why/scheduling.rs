@@ -83,7 +83,7 @@ pub(super) fn placement(world: &World, pod: &Pod) -> Finding {
     if !scheduled.is_false() {
         let scheduler = spec.scheduler_name.or_empty();
         if scheduler == "default-scheduler" || world.age(&pod.metadata.creation_timestamp) < SCHEDULER_SECONDS {
-            return Finding::new(&it, Cause::InProgress, format!("waits for the scheduler {scheduler}"));
+            return Finding::in_progress(&it, format!("waits for the scheduler {scheduler}"));
         }
         let finding = Finding::new(&it, Cause::NoScheduler, format!("gets no response from the scheduler {scheduler}"));
         return finding.fix("run that scheduler, or create the pod without schedulerName");
@@ -147,7 +147,7 @@ fn explain(world: &World, pod: &Pod, clause: Clause<'_>) -> Vec<Finding> {
         | Rejection::EphemeralClaimMissing { .. }
         | Rejection::ClaimLost { .. }
         | Rejection::ClaimDeleting { .. }
-        | Rejection::ClaimDeleted { .. } => Finding::new(&it, Cause::InProgress, "waits for its claims").detail(&said),
+        | Rejection::ClaimDeleted { .. } => Finding::in_progress(&it, "waits for its claims").detail(&said),
         Rejection::NoDevices
         | Rejection::DevicePoolUnusable
         | Rejection::DeviceSearchLimit
@@ -165,7 +165,7 @@ fn explain(world: &World, pod: &Pod, clause: Clause<'_>) -> Vec<Finding> {
         | Rejection::ResourceClaimPending { .. }
         | Rejection::DeviceBindingPending { .. } => match (rejection, failed_creation(world, pod)) {
             (Rejection::ResourceClaimAwaited { .. }, Some(why)) => found(RESOURCE_CLAIM).detail(why),
-            _ => Finding::new(&it, Cause::InProgress, "waits for its devices").detail(&said),
+            _ => Finding::in_progress(&it, "waits for its devices").detail(&said),
         },
         Rejection::NodeAffinityConflict
         | Rejection::ClaimNotOwned { .. }

@@ -24,7 +24,7 @@ const SIDE_PORTS: [&str; 5] = ["metrics", "prom", "health", "admin", "debug"];
 pub(super) fn diagnose(world: &World, service: &Service) -> Finding {
     let (it, spec) = (subject(service), service.spec.or_empty());
     if spec.type_.or_empty() == "ExternalName" {
-        return Finding::new(&it, Cause::Healthy, format!("is an alias of {}", spec.external_name.or_empty()));
+        return Finding::healthy(&it, format!("is an alias of {}", spec.external_name.or_empty()));
     }
     let backends = if spec.selector.or_empty().is_empty() { manual(world, &it) } else { selected(world, &it, service) };
     let addresses = service.status.or_empty().load_balancer.or_empty().ingress.or_empty();
@@ -38,18 +38,17 @@ pub(super) fn diagnose(world: &World, service: &Service) -> Finding {
     }
     let said = condition.message;
     let address = match said {
-        "" if world.age(&service.metadata.creation_timestamp) < 30 => Finding::new(&it, Cause::InProgress, "waits for its address"),
+        "" if world.age(&service.metadata.creation_timestamp) < 30 => Finding::in_progress(&it, "waits for its address"),
         "" => Finding::new(&it, Cause::NoAddress, "gets no external address from any load balancer")
             .fix("remove spec.loadBalancerClass, or run a controller for it; the masters must not have --disable load-balancer"),
-        _ if condition.reason == "NoNodes" => Finding::new(&it, Cause::NoAddress, "has no external address")
-            .detail(said)
-            .fix("bring a node back that may serve it, or give the masters a --load-balancer-pool"),
-        _ if condition.reason == "NoPool" => Finding::new(&it, Cause::NoAddress, "has no external address")
-            .detail(said)
-            .fix("give the masters a --load-balancer-pool"),
-        _ => Finding::new(&it, Cause::NoAddress, "has no external address")
-            .detail(said)
-            .fix("choose another port or address, or give the masters a larger --load-balancer-pool"),
+        _ => {
+            let fix = match condition.reason {
+                "NoNodes" => "bring a node back that may serve it, or give the masters a --load-balancer-pool",
+                "NoPool" => "give the masters a --load-balancer-pool",
+                _ => "choose another port or address, or give the masters a larger --load-balancer-pool",
+            };
+            Finding::new(&it, Cause::NoAddress, "has no external address").detail(said).fix(fix)
+        }
     };
     Finding::because(&it, "cannot be reached", [address, backends].into_iter().filter(|it| !it.is_healthy()).collect())
 }
@@ -57,7 +56,7 @@ pub(super) fn diagnose(world: &World, service: &Service) -> Finding {
 /// A Service without a selector.
 fn manual(world: &World, it: &Subject) -> Finding {
     if it.namespace == "kube-system" && it.name == "kube-dns" {
-        return Finding::new(it, Cause::Healthy, "is served by the agent of each node");
+        return Finding::healthy(it, "is served by the agent of each node");
     }
     let Some(slices) = world.list::<EndpointSlice>(&it.namespace) else {
         return Finding::new(it, Cause::Unknown, "has endpoints that you may not read");
@@ -69,7 +68,7 @@ fn manual(world: &World, it: &Subject) -> Finding {
             "set spec.selector, or create an EndpointSlice with the label kubernetes.io/service-name={}",
             it.name
         )),
-        ready => Finding::new(it, Cause::Healthy, format!("leads to {}", count(ready, "endpoint"))),
+        ready => Finding::healthy(it, format!("leads to {}", count(ready, "endpoint"))),
     }
 }
 
@@ -102,7 +101,7 @@ fn selected(world: &World, it: &Subject, service: &Service) -> Finding {
     if !causes.is_empty() {
         return Finding::because(it, "does not reach its pods", causes);
     }
-    let finding = Finding::new(it, Cause::Healthy, format!("leads to {}", count(ready.len(), "ready pod")));
+    let finding = Finding::healthy(it, format!("leads to {}", count(ready.len(), "ready pod")));
     let targets: Vec<String> = ports.iter().map(target).collect();
     match declared.is_empty() && !targets.is_empty() {
         true => {

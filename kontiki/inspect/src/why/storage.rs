@@ -128,7 +128,7 @@ pub(super) fn claim(world: &World, claim: &Claim) -> Finding {
     }
     let provisioner = class.map_or("of its class", |class| &class.provisioner);
     if failure.is_empty() && !said(&["Provisioning"]).is_empty() && claim.spec.or_empty().data_source_ref.is_some() {
-        return Finding::new(&it, Cause::InProgress, "is being filled from its data source")
+        return Finding::in_progress(&it, "is being filled from its data source")
             .detail(said(&["Provisioning"]));
     }
     let is_late = world.age(&claim.metadata.creation_timestamp) >= PROVISIONER_SECONDS
@@ -137,7 +137,7 @@ pub(super) fn claim(world: &World, claim: &Claim) -> Finding {
         _ if provisioner == "kubernetes.io/no-provisioner" => {
             no_volume(format!("finds no matching volume of class {class_name}"))
         }
-        "" if !is_late => Finding::new(&it, Cause::InProgress, format!("waits for the provisioner {provisioner}")),
+        "" if !is_late => Finding::in_progress(&it, format!("waits for the provisioner {provisioner}")),
         "" => Finding::new(&it, Cause::Provisioning, format!("gets no response from the provisioner {provisioner}"))
             .fix("check that this CSI driver is installed and that its pods run"),
         failure => {
@@ -167,7 +167,7 @@ fn bound(world: &World, claim: &Claim) -> Finding {
         Some(finding.detail(event.message.or_empty()).fix(BACKUP_FIX))
     };
     let problem = lost_node(world, claim).or_else(|| failing_backup(world, claim)).or_else(partly_failed);
-    problem.unwrap_or_else(|| Finding::new(&it, Cause::Healthy, format!("is bound to the volume {volume}")))
+    problem.unwrap_or_else(|| Finding::healthy(&it, format!("is bound to the volume {volume}")))
 }
 
 /// The newest Event with one of these reasons, if it is a warning. The provisioner repeats those for as long as they hold, so

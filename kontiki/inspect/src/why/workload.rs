@@ -102,7 +102,7 @@ fn despite(readiness: &str) -> String {
 /// For an object that is not there yet, and has no known cause for it.
 fn unexplained(it: &Subject, message: String, is_known: bool) -> Finding {
     match is_known {
-        true => Finding::new(it, Cause::InProgress, format!("{message}, and is being updated")),
+        true => Finding::in_progress(it, format!("{message}, and is being updated")),
         false => Finding::new(it, Cause::Unknown, message),
     }
 }
@@ -133,7 +133,7 @@ pub(super) fn deployment(world: &World, deployment: &Deployment) -> Finding {
     }
     if causes.is_empty() {
         return match deployment.condition("Progressing") {
-            _ if is_complete => Finding::new(&it, Cause::Healthy, message),
+            _ if is_complete => Finding::healthy(&it, message),
             stuck if stuck.is_false() && owned.is_some() => {
                 Finding::new(&it, Cause::Condition, message).detail(stuck.message)
             }
@@ -181,7 +181,7 @@ pub(super) fn replicas(world: &World, it: &Subject, set: &Set<'_>) -> Finding {
         false if ready >= wanted => Finding::because(it, despite(&message), causes),
         false => Finding::because(it, message, causes),
         true if ready >= wanted && is_observed(set.metadata, set.observed_generation) => {
-            Finding::new(it, Cause::Healthy, message)
+            Finding::healthy(it, message)
         }
         true => unexplained(it, message, owned.is_some()),
     }
@@ -247,7 +247,7 @@ fn refused(it: &Subject, message: &str) -> Finding {
 pub(super) fn job(world: &World, job: &Job) -> Finding {
     let it = subject(job);
     if job.condition("Complete").is_true() {
-        return Finding::new(&it, Cause::Healthy, "has completed");
+        return Finding::healthy(&it, "has completed");
     }
     if job.spec.or_empty().suspend == Some(true) {
         return Finding::new(&it, Cause::Paused, "is suspended").fix("set spec.suspend to false");
@@ -265,9 +265,9 @@ pub(super) fn job(world: &World, job: &Job) -> Finding {
     match job.status.or_empty().active.unwrap_or(0) {
         0 => match last_refusal(world, &job.metadata) {
             Some(message) => refused(&it, message),
-            None => Finding::new(&it, Cause::InProgress, "is about to create a pod"),
+            None => Finding::in_progress(&it, "is about to create a pod"),
         },
-        active => Finding::new(&it, Cause::Healthy, format!("is running {}", count(active, "pod"))),
+        active => Finding::healthy(&it, format!("is running {}", count(active, "pod"))),
     }
 }
 
@@ -277,7 +277,7 @@ pub(super) fn cron_job(world: &World, cron_job: &CronJob) -> Finding {
         return Finding::new(&it, Cause::Unknown, "has Jobs that you may not read");
     };
     if cron_job.spec.suspend == Some(true) {
-        return Finding::new(&it, Cause::Healthy, "is suspended");
+        return Finding::healthy(&it, "is suspended");
     }
 
     // A refusal counts until a Job has been created after it.
@@ -293,9 +293,9 @@ pub(super) fn cron_job(world: &World, cron_job: &CronJob) -> Finding {
     }
 
     match latest.map(|latest| job(world, latest)) {
-        None => Finding::new(&it, Cause::Healthy, "has no Job at present"),
+        None => Finding::healthy(&it, "has no Job at present"),
         Some(latest) if latest.is_healthy() => {
-            Finding::new(&it, Cause::Healthy, format!("its latest Job {}", latest.message))
+            Finding::healthy(&it, format!("its latest Job {}", latest.message))
         }
         Some(latest) => Finding::because(&it, "its latest Job has not completed", vec![latest]),
     }
