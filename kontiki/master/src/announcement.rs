@@ -12,7 +12,6 @@ use http::{Request, StatusCode, header};
 use kontiki_access::objects::{self, Node};
 use store::Store;
 use tokio::time::{sleep, timeout};
-use tokio_util::sync::CancellationToken;
 
 use crate::{backups::origin::Origin, join::JoinService};
 
@@ -23,30 +22,29 @@ const CONCURRENCY: usize = 64;
 const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
 /// Tells the nodes that exist at the start, until each has responded or is deleted. Later nodes have joined through this cluster.
-pub(crate) async fn run(service: Arc<JoinService>, dialer: Arc<dyn NodeDialer>, stop: CancellationToken) -> Result<()> {
-    let (kube, own) = (crate::components::reader(&service.api), service.api_address);
-    let rounds = async {
-        until_successor(&service.store).await;
-        let (mut waiting, mut pause) = (None::<Vec<String>>, PAUSE.0);
-        while waiting.as_ref().is_none_or(|names| !names.is_empty()) {
-            if let Ok(mut nodes) = objects::nodes(&kube).await {
-                nodes.retain(|node| waiting.as_ref().is_none_or(|names| names.contains(&node.name)));
-                let told =
-                    stream::iter(nodes).map(|node| unless_settled(&dialer, node, own)).buffer_unordered(CONCURRENCY);
-                waiting = Some(told.filter_map(std::future::ready).collect().await);
-            }
-            sleep(pause).await;
-            let is_late = pause < PAUSE.1 && 2 * pause >= PAUSE.1;
-            if let Some(nodes) = waiting.as_ref().filter(|names| is_late && !names.is_empty()) {
-                tracing::warn!(?nodes, "cannot tell these nodes this master's address: give one behind NAT --master");
-            }
-            pause = (2 * pause).min(PAUSE.1);
-        }
-    };
-    if !service.settings.predecessors.is_empty() {
-        stop.run_until_cancelled(rounds).await;
+pub(crate) async fn run(service: Arc<JoinService>, dialer: Arc<dyn NodeDialer>) -> Result<()> {
+    let kube = crate::components::reader(&service.api);
+    let own = service.api_address;
+    if service.settings.predecessors.is_empty() {
+        return Ok(());
     }
-    stop.cancelled().await;
+
+    until_successor(&service.store).await;
+    let (mut waiting, mut pause) = (None::<Vec<String>>, PAUSE.0);
+    while waiting.as_ref().is_none_or(|names| !names.is_empty()) {
+        if let Ok(mut nodes) = objects::nodes(&kube).await {
+            nodes.retain(|node| waiting.as_ref().is_none_or(|names| names.contains(&node.name)));
+            let unsettled =
+                stream::iter(nodes).map(|node| unless_settled(&dialer, node, own)).buffer_unordered(CONCURRENCY);
+            waiting = Some(unsettled.filter_map(std::future::ready).collect().await);
+        }
+        sleep(pause).await;
+        let is_late = pause < PAUSE.1 && 2 * pause >= PAUSE.1;
+        if let Some(nodes) = waiting.as_ref().filter(|names| is_late && !names.is_empty()) {
+            tracing::warn!(?nodes, "cannot tell these nodes this master's address: give one behind NAT --master");
+        }
+        pause = (2 * pause).min(PAUSE.1);
+    }
     Ok(())
 }
 

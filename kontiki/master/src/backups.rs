@@ -27,7 +27,6 @@ use kontiki_host::files;
 use kontiki_pki::records;
 use store::{Proposal, Store};
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::local::Local;
 use self::{metrics::Metrics, origin::Origin};
@@ -57,17 +56,14 @@ fn are_uploads_held(dir: &Path) -> bool {
     File::open(dir).is_ok_and(|dir| matches!(dir.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 
-/// Runs until told to end.
-pub(crate) async fn run(local: Arc<Local>, api: ApiServer, stop: CancellationToken) -> Result<()> {
-    let (mut schedule, metrics) = (Schedule::new(local), Metrics::register(&api));
-    let work = async {
-        loop {
-            schedule.turn(&metrics).await;
-            store::polls::wait(POLL).await;
-        }
-    };
-    stop.run_until_cancelled(work).await;
-    Ok(())
+/// Saves and sends backups whenever they are due.
+pub(crate) async fn run(local: Arc<Local>, api: ApiServer) -> Result<()> {
+    let mut schedule = Schedule::new(local);
+    let metrics = Metrics::register(&api);
+    loop {
+        schedule.turn(&metrics).await;
+        store::polls::wait(POLL).await;
+    }
 }
 
 /// When a location is looked at next.

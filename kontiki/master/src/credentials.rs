@@ -21,7 +21,6 @@ use tokio::{
     sync::watch,
     time::{sleep, timeout},
 };
-use tokio_util::sync::CancellationToken;
 
 use crate::{
     certificates::{self, store_tls},
@@ -68,11 +67,10 @@ struct Progress {
 }
 
 impl CredentialManager {
-    pub(crate) async fn run(self, valid: Validity, stop: CancellationToken) -> Result<()> {
+    pub(crate) async fn run(self, valid: Validity) -> Result<()> {
         let (status, to_report) = watch::channel(None);
         // Apart, because a write takes seconds to fail without a quorum.
-        let both = async { tokio::join!(self.follow(valid, &status), self.report(to_report)) };
-        stop.run_until_cancelled(both).await;
+        tokio::join!(self.follow(valid, &status), self.report(to_report));
         Ok(())
     }
 

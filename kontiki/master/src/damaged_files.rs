@@ -5,7 +5,6 @@ use std::{path::PathBuf, time::Duration};
 use anyhow::Result;
 use apiserver::{ApiServer, MASTERS, UserInfo};
 use store::Store;
-use tokio_util::sync::CancellationToken;
 
 use crate::{components, notice::Notice};
 
@@ -22,21 +21,21 @@ pub async fn masters(client: &kube::Client) -> Result<Vec<(String, String)>> {
     NOTICE.list(client).await
 }
 
-/// Keeps the notice posted for as long as the store lists a file. Runs until told to end.
-pub(crate) async fn report(store: Store, name: String, api: ApiServer, stop: CancellationToken) -> Result<()> {
+/// Keeps the notice posted for as long as the store lists a file.
+pub(crate) async fn report(store: Store, name: String, api: ApiServer) -> Result<()> {
     let client = components::in_process_as(&api, UserInfo::new(USER, [MASTERS]), NOTICE.component, None);
     let mut reported = None;
-    while stop.run_until_cancelled(store::polls::wait(POLL)).await.is_some() {
+    loop {
+        store::polls::wait(POLL).await;
         let files = store.damaged_files();
         if !api.is_ready() || reported.as_ref() == Some(&files) {
             continue;
         }
-        match stop.run_until_cancelled(update_notice(&files, &name, &client)).await {
-            Some(Err(error)) => tracing::warn!(%error, "cannot report whether this master has damaged files"),
-            _ => reported = Some(files),
+        match update_notice(&files, &name, &client).await {
+            Ok(()) => reported = Some(files),
+            Err(error) => tracing::warn!(%error, "cannot report whether this master has damaged files"),
         }
     }
-    Ok(())
 }
 
 async fn update_notice(files: &[(PathBuf, bool)], name: &str, client: &kube::Client) -> Result<()> {

@@ -5,7 +5,6 @@ use std::{path::PathBuf, time::Duration};
 use anyhow::{Context as _, Result, bail};
 use kontiki_pki::master_key::path;
 use store::{Store, View};
-use tokio_util::sync::CancellationToken;
 
 /// Between two questions whether this master knows the cluster's state.
 const ASK_EVERY: Duration = Duration::from_secs(1);
@@ -21,24 +20,18 @@ pub fn unopened(master_key: &[u8; 32], view: &View) -> Result<Option<String>> {
 
 /// Ends a master that began with another key than its cluster's. That shows at the latest once it knows the cluster's state; then it
 /// is not asked any more, so that no key which somebody else makes can end a master that runs.
-pub(crate) async fn check(store: Store, dir: PathBuf, key: [u8; 32], stop: CancellationToken) -> Result<()> {
-    let ask = async || {
-        let answer = store.read_index().await;
-        if answer.is_err() {
+pub(crate) async fn check(store: Store, dir: PathBuf, key: [u8; 32]) -> Result<()> {
+    loop {
+        let is_known = store.read_index().await.is_ok();
+        if !is_known {
             tokio::time::sleep(ASK_EVERY).await;
         }
-        answer.is_ok()
-    };
-    loop {
-        let Some(is_known) = stop.run_until_cancelled(ask()).await else { return Ok(()) };
         if let Some(name) = unopened(&key, &store.view()).context("the encryption keys of Secrets cannot be read")? {
             let path = path(&dir);
             bail!("{} is not this cluster's: it does not open {name}. Copy it from another master", path.display());
         }
         if is_known {
-            break;
+            return Ok(());
         }
     }
-    stop.cancelled().await;
-    Ok(())
 }

@@ -17,7 +17,6 @@ use anyhow::Result;
 use apiserver::{ApiServer, MASTERS, UserInfo};
 use kontiki_host::files;
 use store::{Owner, Status, Store, WritesInDoubt, env::RealDisk};
-use tokio_util::sync::CancellationToken;
 
 use crate::{
     components,
@@ -67,21 +66,20 @@ pub async fn masters(client: &kube::Client) -> Result<Vec<(String, String)>> {
     NOTICE.list(client).await
 }
 
-/// Keeps the notice posted until the operator has removed every kept copy. Runs until told to end.
-pub(crate) async fn report(dir: PathBuf, name: String, api: ApiServer, stop: CancellationToken) -> Result<()> {
+/// Keeps the notice posted until the operator has removed every kept copy.
+pub(crate) async fn report(dir: PathBuf, name: String, api: ApiServer) -> Result<()> {
     let client = components::in_process_as(&api, UserInfo::new(USER, [MASTERS]), NOTICE.component, None);
-    while stop.run_until_cancelled(store::polls::wait(POLL)).await.is_some() {
+    loop {
+        store::polls::wait(POLL).await;
         if !api.is_ready() {
             continue;
         }
-        match stop.run_until_cancelled(update_notice(&dir, &name, &client)).await {
-            Some(Ok(true)) => {}
-            Some(Ok(false)) | None => break,
-            Some(Err(error)) => tracing::warn!(%error, "cannot report whether this master has writes in doubt"),
+        match update_notice(&dir, &name, &client).await {
+            Ok(true) => {}
+            Ok(false) => return Ok(()),
+            Err(error) => tracing::warn!(%error, "cannot report whether this master has writes in doubt"),
         }
     }
-    stop.cancelled().await;
-    Ok(())
 }
 
 /// Returns whether a copy is kept.

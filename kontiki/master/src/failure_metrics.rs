@@ -15,7 +15,6 @@ use prometheus_client::{
     metrics::{MetricType, gauge::ConstGauge},
 };
 use store::Store;
-use tokio_util::sync::CancellationToken;
 
 mod acme_status;
 mod certificates;
@@ -29,20 +28,11 @@ type Gauge = (&'static str, &'static str);
 /// The names and values of the labels of one series.
 type Labels = Vec<(&'static str, String)>;
 
-/// Runs until told to end.
-pub(crate) async fn run(api: ApiServer, store: Store, stop: CancellationToken) -> Result<()> {
+/// Registers the gauges, and keeps them up to date until the API shuts down.
+pub(crate) async fn run(api: ApiServer, store: Store) -> Result<()> {
     quorum::register(&api, store);
-    let work = async {
-        tokio::try_join!(
-            volume_backups::run(&api),
-            certificates::run(&api),
-            not_ready::run(&api),
-            rehearsals::run(&api)
-        )?;
-        // The sources end when the API shuts down, and a task that ends by itself stops the master.
-        std::future::pending().await
-    };
-    stop.run_until_cancelled(work).await.unwrap_or(Ok(()))
+    tokio::try_join!(volume_backups::run(&api), certificates::run(&api), not_ready::run(&api), rehearsals::run(&api))?;
+    Ok(())
 }
 
 /// What a collector keeps of the objects of one resource.

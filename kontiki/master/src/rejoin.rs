@@ -41,7 +41,6 @@ use kontiki_pki::{
 use serde::{Deserialize, Serialize};
 use store::{RemovalReason, env::RealDisk};
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 use crate::{args::ServerArgs, creation, join::JoinService};
 
@@ -127,14 +126,9 @@ fn started(master: &Master) -> String {
     format!("{:016x}\n", master.member_id)
 }
 
-/// Keeps `peers.json` true until told to end: it is outside the data, so that it is there when the data is not.
-pub(crate) async fn remember_peers(dir: PathBuf, service: Arc<JoinService>, stop: CancellationToken) -> Result<()> {
-    // Without a leader each look takes seconds, and nobody who ends waits for that.
-    stop.run_until_cancelled(keep_peers(&dir, &service)).await.unwrap_or(Ok(()))
-}
-
-async fn keep_peers(dir: &Path, service: &JoinService) -> Result<()> {
-    let mut known = Peers::load(dir);
+/// Keeps `peers.json` up to date: it is outside the data, so that it is there when the data is not.
+pub(crate) async fn remember_peers(dir: PathBuf, service: Arc<JoinService>) -> Result<()> {
+    let mut known = Peers::load(&dir);
     let mut ticks = tokio::time::interval(LOOK_EVERY);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {

@@ -19,7 +19,7 @@ use std::{convert::Infallible, net::IpAddr, path::Path, sync::Arc, time::Duratio
 use anyhow::{Context as _, Result, bail};
 use apimachinery::env::Env;
 use apiserver::{ApiServer, DirectDialer, NodeDialer};
-use futures_util::FutureExt as _;
+use futures_util::{FutureExt as _, future::BoxFuture};
 use kontiki_api::revocation::Certificate;
 use kontiki_host::{clock_offset, files, machine, runtime::block_on, shutdown};
 use kontiki_pki::{
@@ -206,23 +206,26 @@ async fn serve(
     let parts = CancellationToken::new();
     tasks.spawn(tunnels.close_after(apiserver::serve_tcp(listener, serving, router, parts.clone())).boxed());
     spawn_writers(&mut tasks, &assembly, &join_service, crashes, &parts)?;
-    tasks.spawn(announcement::run(join_service.clone(), nodes.clone(), parts.clone()).boxed());
     let service = join_service.clone();
     let credentials =
         CredentialManager { dir: dir.clone(), master: master.clone(), service, certificate, verifier, dialer };
-    tasks.spawn(credentials.run(valid, parts.clone()).boxed());
     tasks.spawn(signer::run(join_service.clone(), args.cluster_signing_duration, parts.clone()).boxed());
-    tasks.spawn(data_keys::check(store.clone(), dir.clone(), master_key, parts.clone()).boxed());
-    tasks.spawn(rejoin::remember_peers(dir.to_path_buf(), join_service.clone(), parts.clone()).boxed());
-    tasks.spawn(diverged::report(dir.clone(), master.name.clone(), api.clone(), parts.clone()).boxed());
-    tasks.spawn(damaged_files::report(store.clone(), master.name.clone(), api.clone(), parts.clone()).boxed());
     tasks.spawn(systemd::report_master(api.clone(), stop.clone(), parts.clone()).boxed());
     tasks.spawn(cluster_status::run(upgrades.clone(), parts.clone()).boxed());
     tasks.spawn(crate::migration::run(upgrades.clone(), parts.clone()).boxed());
     tasks.spawn(upgrades.run(restart.clone(), args.disable_upgrade, parts.clone()).boxed());
     tasks.spawn(api_vip::run(store.clone(), args.api_vip, master.address, parts.clone()).boxed());
-    tasks.spawn(backups::run(backups, api.clone(), parts.clone()).boxed());
-    tasks.spawn(crate::failure_metrics::run(api.clone(), store.clone(), parts.clone()).boxed());
+    let chores = [
+        announcement::run(join_service.clone(), nodes.clone()).boxed(),
+        credentials.run(valid).boxed(),
+        data_keys::check(store.clone(), dir.clone(), master_key).boxed(),
+        rejoin::remember_peers(dir.to_path_buf(), join_service.clone()).boxed(),
+        diverged::report(dir.clone(), master.name.clone(), api.clone()).boxed(),
+        damaged_files::report(store.clone(), master.name.clone(), api.clone()).boxed(),
+        backups::run(backups, api.clone()).boxed(),
+        crate::failure_metrics::run(api.clone(), store.clone()).boxed(),
+    ];
+    tasks.extend(chores.map(|chore| until_stopped(chore, parts.clone())));
     tasks.extend(schedule.map(|schedule| snapshot_schedule::run(join_service.clone(), schedule, parts.clone())));
     tracing::info!(name = master.name, url = master.url(master.ports.api), "serving");
     let ended = tokio::select! {
@@ -236,6 +239,15 @@ async fn serve(
     parts.cancel();
     finish(tasks, &api).await;
     stop_store(dir, &store, ended).await
+}
+
+/// Runs a chore that needs no clean-up, and drops it at `stop`: without a leader a step can take seconds.
+///
+/// A task that ends stops the master, so a chore that is done waits for `stop`. One that fails does not.
+async fn until_stopped(chore: BoxFuture<'static, Result<()>>, stop: CancellationToken) -> Result<()> {
+    stop.run_until_cancelled(chore).await.transpose()?;
+    stop.cancelled().await;
+    Ok(())
 }
 
 /// A master starts even if its certificates cannot be renewed.
