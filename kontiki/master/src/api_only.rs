@@ -5,7 +5,7 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::Result;
-use apiserver::{ApiServer, MASTERS, UserInfo};
+use apiserver::ApiServer;
 use client::{
     EventRecorder,
     event_recorder::{Event, Severity},
@@ -16,27 +16,18 @@ use store::Store;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::{
-    components,
-    crashes::{CrashLoop, Crashes},
-    notice::Notice,
-};
+use crate::{crashes::{CrashLoop, Crashes}, notice::Notice};
 
 /// What an administrator can do about a master that serves only the API.
 pub const ADVICE: &str = "delete the object that was changed just before the first crash, or give the master more memory; \
     restart the master to end the wait";
 
-const NOTICE: Notice = Notice { label: "kontiki.io/api-only", component: COMPONENT };
-const USER: &str = "system:kontiki:api-only";
+/// The notice that a master serves only the API.
+pub const NOTICE: Notice = Notice { label: "kontiki.io/api-only", component: COMPONENT, user: "system:kontiki:api-only" };
 const COMPONENT: &str = "kontiki-api-only";
 const POLL: Duration = Duration::from_secs(1);
 /// Crashes are forgotten once everything has run for this long.
 const STABLE: Duration = Duration::from_secs(600);
-
-/// The names of the masters that say that they serve only the API, each with its explanation. One may have left the cluster since.
-pub async fn masters(client: &kube::Client) -> Result<Vec<(String, String)>> {
-    NOTICE.list(client).await
-}
 
 pub(crate) struct ApiOnly {
     api: ApiServer,
@@ -49,7 +40,7 @@ pub(crate) struct ApiOnly {
 
 impl ApiOnly {
     pub(crate) fn new(api: &ApiServer, store: &Store, name: &str, stop: &CancellationToken) -> Self {
-        let client = components::in_process_as(api, UserInfo::new(USER, [MASTERS]), COMPONENT, None);
+        let client = NOTICE.client(api);
         Self {
             api: api.clone(),
             store: store.clone(),
@@ -128,7 +119,7 @@ impl ApiOnly {
     }
 
     async fn hand_over(&self) {
-        let Ok(limited) = masters(&self.client).await else { return };
+        let Ok(limited) = NOTICE.list(&self.client).await else { return };
         for member in self.store.members() {
             let is_healthy = member.name != self.name && limited.iter().all(|(name, _)| *name != member.name);
             if is_healthy && !member.learner && self.store.move_leader(member.id).await.is_ok() {

@@ -3,27 +3,22 @@
 use std::{path::PathBuf, time::Duration};
 
 use anyhow::Result;
-use apiserver::{ApiServer, MASTERS, UserInfo};
+use apiserver::ApiServer;
 use store::Store;
 
-use crate::{components, notice::Notice};
+use crate::notice::Notice;
 
 /// What an administrator can do about damaged files.
 pub const ADVICE: &str = "keep the master running until the repair is done, and replace its disk if this recurs; see \
     docs/how-to/masters.md#damaged-files";
 
-const NOTICE: Notice = Notice { label: "kontiki.io/damaged-files", component: "kontiki-damaged-files" };
-const USER: &str = "system:kontiki:damaged-files";
+/// The notice that a master has found damaged files lately.
+pub const NOTICE: Notice = Notice { label: "kontiki.io/damaged-files", component: "kontiki-damaged-files", user: "system:kontiki:damaged-files" };
 const POLL: Duration = Duration::from_secs(2);
-
-/// The names of the masters that have found damage lately, each with its explanation.
-pub async fn masters(client: &kube::Client) -> Result<Vec<(String, String)>> {
-    NOTICE.list(client).await
-}
 
 /// Keeps the notice posted for as long as the store lists a file.
 pub(crate) async fn report(store: Store, name: String, api: ApiServer) -> Result<()> {
-    let client = components::in_process_as(&api, UserInfo::new(USER, [MASTERS]), NOTICE.component, None);
+    let client = NOTICE.client(&api);
     let mut reported = None;
     loop {
         store::polls::wait(POLL).await;

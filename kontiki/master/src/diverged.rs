@@ -14,22 +14,18 @@ use std::{
 };
 
 use anyhow::Result;
-use apiserver::{ApiServer, MASTERS, UserInfo};
+use apiserver::ApiServer;
 use kontiki_host::files;
 use store::{Owner, Status, Store, WritesInDoubt, env::RealDisk};
 
-use crate::{
-    components,
-    notice::Notice,
-    rejoin::{DIVERGED, IN_DOUBT},
-};
+use crate::{notice::Notice, rejoin::{DIVERGED, IN_DOUBT}};
 
 /// What an administrator can do about writes in doubt.
 pub const ADVICE: &str = "repeat the listed changes that matter, then remove that directory; see \
     docs/how-to/masters.md#after-a-disk-was-rolled-back-or-cloned";
 
-const NOTICE: Notice = Notice { label: "kontiki.io/writes-in-doubt", component: "kontiki-writes-in-doubt" };
-const USER: &str = "system:kontiki:writes-in-doubt";
+/// The notice that a master keeps data with writes in doubt.
+pub const NOTICE: Notice = Notice { label: "kontiki.io/writes-in-doubt", component: "kontiki-writes-in-doubt", user: "system:kontiki:writes-in-doubt" };
 const POLL: Duration = Duration::from_secs(2);
 
 /// Adds the list and the snapshot to the data of a store that has stopped, if it has writes in doubt.
@@ -61,14 +57,9 @@ fn list(writes: &WritesInDoubt) -> String {
     text
 }
 
-/// The names of the masters that keep such data, each with its explanation. One may have left the cluster since.
-pub async fn masters(client: &kube::Client) -> Result<Vec<(String, String)>> {
-    NOTICE.list(client).await
-}
-
 /// Keeps the notice posted until the operator has removed every kept copy.
 pub(crate) async fn report(dir: PathBuf, name: String, api: ApiServer) -> Result<()> {
-    let client = components::in_process_as(&api, UserInfo::new(USER, [MASTERS]), NOTICE.component, None);
+    let client = NOTICE.client(&api);
     loop {
         store::polls::wait(POLL).await;
         if !api.is_ready() {

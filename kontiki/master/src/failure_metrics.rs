@@ -10,10 +10,7 @@ use apimachinery::stored::StoredObject;
 use apiserver::{ApiServer, SourceEvent};
 use futures_util::StreamExt as _;
 use parking_lot::Mutex;
-use prometheus_client::{
-    encoding::{DescriptorEncoder, EncodeMetric as _},
-    metrics::{MetricType, gauge::ConstGauge},
-};
+use prometheus_client::{encoding::{DescriptorEncoder, EncodeMetric as _}, metrics::{MetricType, gauge::ConstGauge}, collector::Collector};
 use store::Store;
 
 mod acme_status;
@@ -24,7 +21,7 @@ mod rehearsals;
 mod volume_backups;
 
 /// A gauge's name and help text.
-type Gauge = (&'static str, &'static str);
+pub(crate) type Gauge = (&'static str, &'static str);
 /// The names and values of the labels of one series.
 type Labels = Vec<(&'static str, String)>;
 
@@ -78,7 +75,30 @@ impl<T> Summaries<T> {
     }
 }
 
-fn encode_gauge(
+/// A collector that is a function.
+struct Computed<F>(F);
+
+impl<F> fmt::Debug for Computed<F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Computed")
+    }
+}
+
+impl<F: Fn(DescriptorEncoder<'_>) -> fmt::Result + Send + Sync + 'static> Collector for Computed<F> {
+    fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        (self.0)(encoder)
+    }
+}
+
+/// Has `encode` compute its metrics whenever `/metrics` is read.
+pub(crate) fn on_scrape(
+    api: &ApiServer,
+    encode: impl Fn(DescriptorEncoder<'_>) -> fmt::Result + Send + Sync + 'static,
+) {
+    api.add_metrics(|registry| registry.register_collector(Box::new(Computed(encode))));
+}
+
+pub(crate) fn encode_gauge(
     encoder: &mut DescriptorEncoder<'_>,
     (name, help): Gauge,
     series: impl IntoIterator<Item = (Labels, i64)>,
@@ -92,7 +112,7 @@ fn encode_gauge(
 
 #[cfg(test)]
 mod tests {
-    use prometheus_client::{collector::Collector, encoding::text::encode, registry::Registry};
+    use prometheus_client::{encoding::text::encode, registry::Registry};
     use serde_json::Value;
 
     use super::*;

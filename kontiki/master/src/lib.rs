@@ -25,7 +25,7 @@ mod join;
 pub mod leaving;
 mod manifests;
 pub mod migration;
-mod notice;
+pub mod notice;
 mod probes;
 pub mod recovery;
 mod rejoin;

@@ -7,6 +7,7 @@ use apimachinery::view::{
     View as _,
     coordination::v1::{Lease, LeaseList},
 };
+use apiserver::{MASTERS, UserInfo, ApiServer};
 use http::{Method, Request, header};
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -16,21 +17,28 @@ const MESSAGE: &str = "kontiki.io/message";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One kind of notice.
-pub(crate) struct Notice {
+pub struct Notice {
     pub(crate) label: &'static str,
     /// The field manager, and the start of the Leases' names.
     pub(crate) component: &'static str,
+    /// The user who posts it.
+    pub(crate) user: &'static str,
 }
 
 impl Notice {
-    /// The names of the masters that have posted it, each with its message.
-    pub(crate) async fn list(&self, client: &kube::Client) -> Result<Vec<(String, String)>> {
+    /// The names of the masters that have posted it, each with its message. One may have left the cluster since.
+    pub async fn list(&self, client: &kube::Client) -> Result<Vec<(String, String)>> {
         let list = send(client, Method::GET, &format!("{LEASES}?labelSelector={}", self.label), Vec::new()).await?;
         let read = |lease: Lease<'_>| {
             let message = lease.metadata().annotations().get(MESSAGE)?;
             Some((lease.spec().holder_identity()?.to_owned(), message.to_owned()))
         };
         Ok(LeaseList::of(&list).items().iter().filter_map(read).collect())
+    }
+
+    /// The client with which a master posts and withdraws it.
+    pub(crate) fn client(&self, api: &ApiServer) -> kube::Client {
+        crate::components::in_process_as(api, UserInfo::new(self.user, [MASTERS]), self.component, None)
     }
 
     pub(crate) async fn post(&self, client: &kube::Client, master: &str, message: &str) -> Result<()> {

@@ -1,47 +1,32 @@
 //! The gauge for the time that a master's certificates and its CA have left.
 
-use std::{fmt, sync::Arc};
-
 use apimachinery::clock;
-use kontiki_pki::{Signed, Validity, keys::Keys};
-use prometheus_client::{
-    collector::Collector,
-    encoding::{DescriptorEncoder, EncodeMetric as _},
-    metrics::{MetricType, gauge::ConstGauge},
-};
+use kontiki_pki::{Signed, Validity};
 use tokio::sync::watch;
 
-use crate::join::JoinService;
+use crate::{
+    failure_metrics::{Gauge, encode_gauge, on_scrape},
+    join::JoinService,
+};
 
-struct Lifetimes {
-    own: watch::Receiver<Validity>,
-    keys: watch::Receiver<Arc<Keys>>,
-}
-
-impl fmt::Debug for Lifetimes {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Lifetimes")
-    }
-}
-
-impl Collector for Lifetimes {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let (own, keys) = (*self.own.borrow(), self.keys.borrow().clone());
-        let ca = &keys.authorities.cluster.cert;
-        let ca = Signed::read(ca, ca).map_or(Validity::NEVER, |signed| signed.validity);
-        let help = "The time until the first of this master's certificates expires, and until the cluster CA's does";
-        let mut metric = encoder.encode_descriptor("kontiki_certificate_ttl_seconds", help, None, MetricType::Gauge)?;
-        [("master", own), ("ca", ca)].into_iter().try_for_each(|(of, validity)| {
-            let left = validity.until.as_second() - clock::now().as_second();
-            ConstGauge::new(left.max(0)).encode(metric.encode_family(&[("of", of)])?)
-        })
-    }
-}
+const TTL: Gauge = (
+    "kontiki_certificate_ttl_seconds",
+    "The time until the first of this master's certificates expires, and until the cluster CA's does",
+);
 
 /// Returns where to tell when all of the master's certificates are valid.
 pub(super) fn register(service: &JoinService, valid: Validity) -> watch::Sender<Validity> {
     let (sender, own) = watch::channel(valid);
-    let lifetimes = Lifetimes { own, keys: service.keys.subscribe() };
-    service.api.add_metrics(|registry| registry.register_collector(Box::new(lifetimes)));
+    let keys = service.keys.subscribe();
+    on_scrape(&service.api, move |mut encoder| {
+        let keys = keys.borrow().clone();
+        let ca = &keys.authorities.cluster.cert;
+        let ca = Signed::read(ca, ca).map_or(Validity::NEVER, |signed| signed.validity);
+        let series = [("master", *own.borrow()), ("ca", ca)].map(|(of, validity)| {
+            let left = validity.until.as_second() - clock::now().as_second();
+            (vec![("of", of.to_owned())], left.max(0))
+        });
+        encode_gauge(&mut encoder, TTL, series)
+    });
     sender
 }

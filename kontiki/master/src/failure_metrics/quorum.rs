@@ -2,37 +2,24 @@
 //!
 //! A master that is down leaves the Endpoints of the Service `kubernetes`, and so Prometheus' targets. Only the others can report it.
 
-use std::fmt;
 
 use apiserver::ApiServer;
-use prometheus_client::{
-    collector::Collector,
-    encoding::{DescriptorEncoder, EncodeMetric as _},
-    metrics::{MetricType, gauge::ConstGauge},
-};
+use prometheus_client::{encoding::EncodeMetric as _, metrics::{MetricType, gauge::ConstGauge}};
 use store::Store;
 
-use super::{Gauge, encode_gauge};
+use super::{Gauge, encode_gauge, on_scrape};
 
 const HAS_QUORUM: Gauge = ("kontiki_master_has_quorum", "1 while this master is part of a quorum");
 const REACHABLE: Gauge = ("kontiki_master_reachable", "1 for each voting master that responds to this one, else 0");
 const IMPAIRED: Gauge = ("kontiki_master_impaired", "1 for each sick master, or its link to the peer");
 
-struct Gauges(Store);
-
-impl fmt::Debug for Gauges {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Gauges")
-    }
-}
-
-impl Collector for Gauges {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let unreachable = self.0.quorum_status().unreachable;
-        let members = self.0.members();
+pub(super) fn register(api: &ApiServer, store: Store) {
+    on_scrape(api, move |mut encoder| {
+        let unreachable = store.quorum_status().unreachable;
+        let members = store.members();
         // The encoder does not escape a label.
         let name = |id| members.iter().find(|it| it.id == id).map(|it| it.name.replace(['"', '\\', '\n'], "?"));
-        let impaired = self.0.impairments().into_iter().filter_map(|it| {
+        let impaired = store.impairments().into_iter().filter_map(|it| {
             let peer = it.peer.map_or(Some(String::new()), name)?;
             Some((vec![("master", name(it.member)?), ("peer", peer), ("symptom", it.symptom.name().to_owned())], 1))
         });
@@ -43,10 +30,6 @@ impl Collector for Gauges {
         });
         encode_gauge(&mut encoder, REACHABLE, voters)?;
         let metric = encoder.encode_descriptor(HAS_QUORUM.0, HAS_QUORUM.1, None, MetricType::Gauge)?;
-        ConstGauge::new(i64::from(self.0.has_quorum())).encode(metric)
-    }
-}
-
-pub(super) fn register(api: &ApiServer, store: Store) {
-    api.add_metrics(|registry| registry.register_collector(Box::new(Gauges(store))));
+        ConstGauge::new(i64::from(store.has_quorum())).encode(metric)
+    });
 }
