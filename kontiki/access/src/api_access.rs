@@ -17,7 +17,7 @@ use hyper::body::{Body, Incoming};
 use kontiki_pki::{Pair, Signed};
 use serde::de::DeserializeOwned;
 use tokio::{net::TcpStream, time::timeout};
-use tokio_rustls::TlsConnector;
+use tokio_rustls::{TlsConnector, client::TlsStream};
 use tokio_util::sync::CancellationToken;
 
 pub use plugin::Plugin;
@@ -135,6 +135,15 @@ impl ApiAccess {
         Ok(Some(value))
     }
 
+    /// A TLS connection to one master, with the present certificate. A credential plugin needs [`Self::current`] first.
+    pub async fn connect(&self, address: SocketAddr) -> Result<TlsStream<TcpStream>> {
+        let connector = TlsConnector::from(self.tls()?);
+        let name = rustls::pki_types::ServerName::try_from(SERVER_NAME)?;
+        let socket = TcpStream::connect(address).await?;
+        socket.set_nodelay(true)?;
+        Ok(connector.connect(name, socket).await?)
+    }
+
     /// A successful response of one master. Any other is a [`Refusal`].
     pub async fn get(&self, address: SocketAddr, path: &str) -> Result<Response<Incoming>> {
         self.send(address, Method::GET, path, Empty::<Bytes>::new(), RESPONSE_TIMEOUT).await
@@ -150,10 +159,8 @@ impl ApiAccess {
         limit: Duration,
     ) -> Result<Response<Incoming>> {
         let current = self.current().await?;
-        let connector = TlsConnector::from(current.tls()?);
-        let name = rustls::pki_types::ServerName::try_from(SERVER_NAME)?;
-        let connect = async { connector.connect(name, TcpStream::connect(address).await?).await };
-        let stream = timeout(CONNECT_TIMEOUT, connect).await.map_err(|_| anyhow!("no response"))?.map_err(explain)?;
+        let connected = timeout(CONNECT_TIMEOUT, current.connect(address)).await;
+        let stream = connected.map_err(|_| anyhow!("no response"))?.map_err(explain)?;
         let (mut sender, _) = client_base::http1::handshake(stream).await?;
         let mut request = Request::builder().method(method).uri(path);
         request = request.header(header::HOST, SERVER_NAME).header(header::USER_AGENT, "kontiki");
@@ -181,12 +188,12 @@ impl ApiAccess {
     }
 }
 
-fn explain(error: std::io::Error) -> anyhow::Error {
-    match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
+fn explain(error: anyhow::Error) -> anyhow::Error {
+    match error.downcast_ref::<std::io::Error>().and_then(|io| io.get_ref()?.downcast_ref::<rustls::Error>()) {
         Some(rustls::Error::InvalidCertificate(_)) => {
             anyhow!("{error}; if the cluster or its CA was replaced, get a new file with `kontiki kubeconfig`")
         }
-        _ => error.into(),
+        _ => error,
     }
 }
 

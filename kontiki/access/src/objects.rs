@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result};
 use apimachinery::view::{UnstructuredList, View as _, coordination::v1::Lease, core::v1 as core};
 use kontiki_api::node_network::{RECORD, REPORT, Record, Report, agent_address};
 use serde_json::Value;
+use serde::de::DeserializeOwned;
 
 /// A node, as `kontiki status` shows it.
 pub struct Node {
@@ -118,9 +119,13 @@ fn containers_of(pod: &Value) -> (String, Containers) {
     (format!("{}/{} {}", metadata.namespace(), metadata.name(), metadata.uid()), containers)
 }
 
+/// The decoded response to a GET. A refusal is a [`kube::Error`].
+pub async fn get<T: DeserializeOwned>(kube: &kube::Client, path: &str) -> Result<T> {
+    Ok(kube.request(http::Request::get(path).body(Vec::new())?).await?)
+}
+
 async fn list(kube: &kube::Client, path: &str) -> Result<Vec<Value>> {
-    let request = http::Request::get(path).body(Vec::new())?;
-    let mut found: Value = kube.request(request).await.with_context(|| format!("cannot list {path}"))?;
+    let mut found: Value = get(kube, path).await.with_context(|| format!("cannot list {path}"))?;
     match UnstructuredList::edit(&mut found).items().make_json().take() {
         Value::Array(items) => Ok(items),
         Value::Null => Ok(Vec::new()),

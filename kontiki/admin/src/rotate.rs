@@ -11,7 +11,7 @@ use apimachinery::view::{
     metadata,
 };
 use clap::{Args, Subcommand};
-use kontiki_access::admin::Admin;
+use kontiki_access::{admin::Admin, objects, api_access::ApiAccess};
 use kontiki_pki::{
     Leaf, identity,
     keys::{self, Keys},
@@ -20,9 +20,8 @@ use kontiki_pki::{
 use proto::etcdserverpb::RequestOp;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
-use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::{cluster::into_items, master_dir::AdminArgs};
+use crate::{master_dir::AdminArgs, cluster::into_items};
 
 mod ca;
 mod secrets_key;
@@ -142,25 +141,25 @@ async fn settle(admin: &Admin) -> Result<Settled> {
 /// The Kubernetes API, as an administrator.
 struct Api {
     kube: kube::Client,
-    _stop_probing: DropGuard,
 }
 
 impl Api {
     async fn connect(admin: &Admin) -> Result<Self> {
         let pair = admin.issue(&Leaf { common_name: USER.into(), lasting: true, ..identity::administrator() }).await?;
-        let identity = Some((pair.cert.as_bytes(), pair.key.as_bytes()));
-        let tls = client::tls::client_config(admin.keys().cluster_bundle().as_bytes(), identity)?;
         let own = (admin.via.master.address, admin.via.master.ports.api).into();
         let addresses = api_addresses(&admin.range(records::all(MASTERS)).await?, own)?;
-        let addresses = addresses.iter().map(|address| address.parse()).collect::<Result<_, _>>()?;
-        let stop = CancellationToken::new();
-        let balancer = client::Balancer::new(client::Masters::start(addresses, tls, stop.clone()));
-        let kube = client::kube_client::over_balancer(balancer, "kontiki-rotate");
-        Ok(Self { kube, _stop_probing: stop.drop_guard() })
+        let access = ApiAccess {
+            servers: addresses.iter().map(|address| format!("https://{address}")).collect(),
+            authority: admin.keys().cluster_bundle(),
+            identity: Some(pair),
+            token: None,
+            plugin: None,
+        };
+        Ok(Self { kube: access.client("kontiki-rotate").await? })
     }
 
     async fn list(&self, path: &str) -> Result<Vec<Value>> {
-        Ok(into_items(self.kube.request(http::Request::get(path).body(Vec::new())?).await?))
+        objects::get(&self.kube, path).await.map(into_items)
     }
 
     async fn running_pods(&self) -> Result<Vec<Value>> {

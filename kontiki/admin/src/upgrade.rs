@@ -10,12 +10,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use apimachinery::text::printable;
 use apimachinery::view::{View as _, core::v1::Node, metadata};
 use clap::{Arg, ArgGroup, Args};
-use kontiki_access::{
-    api_access::ApiAccess,
-    connection::{Connection, TargetArgs},
-    output::OutputArgs,
-    store_report::MemberReport,
-};
+use kontiki_access::{api_access::ApiAccess, connection::{Connection, TargetArgs}, output::OutputArgs, store_report::MemberReport, objects};
 use kontiki_host::{flags::long_duration, release};
 use kontiki_upgrade::{
     old_masters,
@@ -175,8 +170,7 @@ async fn save_backup(file: Option<&Path>, masters: &Masters, say: &mut dyn FnMut
 
 async fn nodes(access: &ApiAccess) -> Result<Vec<Value>> {
     let kube = access.client("kontiki-upgrade").await?;
-    let request = http::Request::get("/api/v1/nodes").body(Vec::new())?;
-    let listed = tokio::time::timeout(Duration::from_secs(30), kube.request::<Value>(request)).await;
+    let listed = tokio::time::timeout(Duration::from_secs(30), objects::get(&kube, "/api/v1/nodes")).await;
     Ok(into_items(listed.context("the masters do not list the nodes")??))
 }
 

@@ -28,6 +28,7 @@ use tokio::{
     sync::{Mutex, Semaphore},
     time::{Instant, sleep, timeout, timeout_at},
 };
+use kontiki_access::objects;
 
 use crate::{
     admin_routes::body_holding,
@@ -187,8 +188,8 @@ impl Routes {
 
     /// According to the local replica, which needs no quorum.
     async fn list_members(&self) -> Result<Vec<Member>> {
-        let request = Request::get("/api/v1/nodes?resourceVersion=0").body(Vec::new())?;
-        let list: NodeList = self.kube.request(request).await.context("cannot list the nodes")?;
+        let listed = objects::get(&self.kube, "/api/v1/nodes?resourceVersion=0").await;
+        let list: NodeList = listed.context("cannot list the nodes")?;
         Ok(list.items.into_iter().filter_map(Member::of).collect())
     }
 

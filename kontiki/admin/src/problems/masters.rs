@@ -29,7 +29,7 @@ use rustls::{
 use serde_json::{Value, json};
 use store::Symptom;
 use tokio::{io::AsyncReadExt as _, net::TcpStream, time::timeout};
-use tokio_rustls::{TlsConnector, client::TlsStream};
+use tokio_rustls::client::TlsStream;
 
 use super::hosts::{self, Host};
 
@@ -166,11 +166,11 @@ pub(crate) async fn wrong_clocks(connection: &Connection, group: &Result<GroupRe
 }
 
 async fn wrong_clock(access: &ApiAccess, name: &str, address: SocketAddr) -> Option<Culprit> {
-    let differs = match async { clock_offset(access, connect(access, address).await?).await }.await {
+    let differs = match async { clock_offset(access, access.connect(address).await?).await }.await {
         Ok(offset) => offset.abs() > hosts::OFFSET_MAX,
         Err(_) => {
             // A server refuses a certificate after the handshake, and with the same alert if it is not valid yet.
-            let error = async { anyhow::Ok(connect(access, address).await?.read_u8().await?) }.await.err()?;
+            let error = async { anyhow::Ok(access.connect(address).await?.read_u8().await?) }.await.err()?;
             matches!(
                 error.downcast_ref::<std::io::Error>()?.get_ref()?.downcast_ref()?,
                 rustls::Error::AlertReceived(AlertDescription::CertificateExpired)
@@ -194,7 +194,7 @@ pub(super) async fn ask(access: &ApiAccess, members: &[&MemberReport]) -> Result
 async fn ask_one(access: &ApiAccess, member: &MemberReport, address: SocketAddr) -> (Host, Option<Finding>) {
     let version = member.version.clone().filter(|version| version != "-");
     let mut host = Host { name: format!("master {}", member.name), version, ..Host::default() };
-    let stream = match timeout(TIMEOUT, connect(access, address)).await.context("no response").flatten() {
+    let stream = match timeout(TIMEOUT, access.connect(address)).await.context("no response").flatten() {
         Ok(stream) => stream,
         Err(error) => {
             let message = format!("cannot connect to the API of {} at {address}: {error:#}", host.name);
@@ -207,11 +207,6 @@ async fn ask_one(access: &ApiAccess, member: &MemberReport, address: SocketAddr)
     let settings = timeout(TIMEOUT, access.get_json(address, SETTINGS_PATH)).await;
     host.settings = settings.ok().and_then(Result::ok).unwrap_or_default();
     (host, None)
-}
-
-async fn connect(access: &ApiAccess, address: SocketAddr) -> Result<TlsStream<TcpStream>> {
-    let name = rustls::pki_types::ServerName::try_from(SERVER_NAME)?;
-    Ok(TlsConnector::from(access.tls()?).connect(name, TcpStream::connect(address).await?).await?)
 }
 
 /// A SelfSubjectReview needs no permission, stores nothing, and comes back with the master's time.

@@ -8,10 +8,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use jiff::Timestamp;
-use kontiki_access::{
-    connection::without_stragglers,
-    culprits::{Culprit, causes},
-};
+use kontiki_access::{connection::without_stragglers, culprits::{Culprit, causes}, objects::{self, Node}};
 use kontiki_preflight::Finding;
 use node_agent_network::network::impairment::{ImpairedPeer, Symptom};
 use serde::{Deserialize, de::DeserializeOwned};
@@ -27,13 +24,6 @@ use crate::cluster::into_items;
 /// An agent's own tests take about 6 s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 const PARALLEL_REQUESTS: usize = 64;
-
-/// A node, from its API object.
-pub(crate) struct Node {
-    pub(crate) name: String,
-    pub(crate) ready: bool,
-    version: Option<String>,
-}
 
 /// The response of an agent's `GET /diagnosis`.
 #[derive(Deserialize)]
@@ -51,8 +41,7 @@ struct Identity {
 type Reply = (Host, Vec<ImpairedPeer>);
 
 pub(crate) async fn get<T: DeserializeOwned>(kube: &kube::Client, path: String) -> Result<T> {
-    let request = http::Request::get(path).body(Vec::new())?;
-    Ok(tokio::time::timeout(REQUEST_TIMEOUT, kube.request(request)).await.context("timed out")??)
+    tokio::time::timeout(REQUEST_TIMEOUT, objects::get(kube, &path)).await.context("timed out")?
 }
 
 /// The HTTP status with which a request was refused, and the reason in words.
@@ -71,11 +60,6 @@ pub(crate) fn failure(check: &'static str, places: &[String], what: &str, diagno
 pub(super) async fn list(kube: &kube::Client) -> Result<Vec<Value>> {
     // Simulated nodes have no agent.
     get(kube, format!("/api/v1/nodes?labelSelector=%21{}", client::simulated::LABEL)).await.map(into_items)
-}
-
-fn read(object: &Value) -> Node {
-    let node = kontiki_access::objects::node(object);
-    Node { name: node.name, ready: node.ready, version: hosts::version_of(&node.version) }
 }
 
 /// How many nodes are Ready, unless the analysis of the objects names the broken ones with their causes.
@@ -131,7 +115,7 @@ fn culprits(views: &[(&str, &[ImpairedPeer])]) -> Vec<Culprit> {
 }
 
 pub(super) async fn ask_agents(kube: &kube::Client, objects: &[Value], known: &[Culprit], limit: Duration) -> Agents {
-    let nodes = Vec::from_iter(objects.iter().map(read));
+    let nodes = Vec::from_iter(objects.iter().map(objects::node));
     let ready: Vec<&Node> = nodes.iter().filter(|node| node.ready).collect();
     let requests = ready.iter().enumerate().map(|(at, node)| identify(kube, node, limit).map(move |reply| (at, reply)));
     let requests = stream::iter(Vec::from_iter(requests)).buffer_unordered(PARALLEL_REQUESTS);
@@ -186,7 +170,7 @@ pub(super) async fn ask_agents(kube: &kube::Client, objects: &[Value], known: &[
 }
 
 fn host(node: &Node) -> Host {
-    Host { name: format!("node {}", node.name), version: node.version.clone(), ..Host::default() }
+    Host { name: format!("node {}", node.name), version: hosts::version_of(&node.version), ..Host::default() }
 }
 
 async fn identify(kube: &kube::Client, node: &Node, limit: Duration) -> Result<Reply> {
@@ -221,7 +205,7 @@ mod tests {
     #[test]
     fn a_node_that_is_not_ready_is_reported_once_even_without_the_analysis() {
         let nodes = |ready: &str| {
-            [read(&json!({"metadata": {"name": "w1"}, "status": {"conditions": [{"type": "Ready", "status": ready}]}}))]
+            [objects::node(&json!({"metadata": {"name": "w1"}, "status": {"conditions": [{"type": "Ready", "status": ready}]}}))]
         };
         count(&nodes("True"), None).unwrap().assert(Level::Ok, &["1 of 1 Ready"]);
         count(&nodes("Unknown"), None).unwrap().assert(Level::Failed, &["not Ready: w1"]);

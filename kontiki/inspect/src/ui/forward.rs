@@ -8,8 +8,6 @@ use client::masters::SERVER_NAME;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, header, request::Parts};
 use http_body_util::Empty;
 use hyper::client::conn::http1::SendRequest;
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
 
 use crate::any_kind::{Api, Failure};
 
@@ -42,11 +40,7 @@ pub(super) async fn request(api: &Api, parts: Parts, body: Body) -> Result<Respo
 
 /// An HTTP/1.1 connection to one master.
 pub(super) async fn connect(api: &Api, address: SocketAddr) -> anyhow::Result<SendRequest<Empty<Bytes>>> {
-    let tls = api.access.current().await?.tls()?;
-    let socket = TcpStream::connect(address).await?;
-    socket.set_nodelay(true)?;
-    let name = rustls::pki_types::ServerName::try_from(SERVER_NAME)?;
-    let stream = TlsConnector::from(tls).connect(name, socket).await?;
+    let stream = api.access.current().await?.connect(address).await?;
     Ok(client_base::http1::handshake(stream).await?.0)
 }
 

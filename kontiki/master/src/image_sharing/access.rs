@@ -5,13 +5,13 @@ use apimachinery::{
     facts::pod::MIRROR,
     view::{View as _, core::v1::Pod},
 };
-use axum::http::Request;
 use kontiki_api::{
     image_reference::Reference,
     image_sharing::{Question, Survey},
 };
 use serde::Deserialize;
 use serde_json::Value;
+use kontiki_access::objects;
 
 #[derive(Deserialize)]
 struct PodList {
@@ -34,8 +34,7 @@ pub(super) async fn may_read(kube: &kube::Client, node: &str, repository: &str) 
     kontiki_host::machine::check_name(node)?;
     for consistency in ["&resourceVersion=0", ""] {
         let path = format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}{consistency}");
-        let request = Request::get(path).body(Vec::new())?;
-        let pods: PodList = kube.request(request).await.context("cannot list the node's pods")?;
+        let pods: PodList = objects::get(kube, &path).await.context("cannot list the node's pods")?;
         if pods.items.iter().any(|pod| names(Pod::of(pod), repository)) {
             return Ok(true);
         }
