@@ -14,6 +14,7 @@ use store::{Impairment, WriteCoalescer, state_machine::Position};
 use tokio::net::TcpStream;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 use tower::ServiceExt as _;
+use kontiki_host::files::PathContext as _;
 
 /// How long one call may take.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -40,7 +41,7 @@ impl Access {
     /// When a file is missing.
     pub fn load(folder: &Path) -> Result<Self> {
         let path = folder.join("ca.crt");
-        let authority = std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
+        let authority = std::fs::read_to_string(&path).cannot("read", &path)?;
         Ok(Self { authority, identity: Pair::load(folder, "client")? })
     }
 

@@ -18,6 +18,7 @@ use kontiki_pki::Pair;
 use kube::config::{AuthInfo, Cluster, Context, Kubeconfig};
 use secrecy::ExposeSecret as _;
 use serde_json::Value;
+use kontiki_host::files::PathContext as _;
 
 use crate::api_access::{ApiAccess, plugin};
 
@@ -45,7 +46,7 @@ pub fn in_home() -> Option<PathBuf> {
 
 fn read(path: &Path) -> Result<String> {
     let text = fs::File::open(path).and_then(|file| apimachinery::text::read(file, FILE_MIB_MAX));
-    text.with_context(|| format!("cannot read {}", path.display()))
+    text.cannot("read", path)
 }
 
 /// One file, with its relative paths resolved. kube's `read_from` does the same, but has no limit on the size and quotes the file.

@@ -13,7 +13,7 @@ use kontiki_access::{
     cluster::{Cluster, clusters},
     output::{OutputArgs, cell},
 };
-use kontiki_host::text::align;
+use kontiki_host::{text::align, files::PathContext as _};
 use kontiki_pki::identity::Node;
 use node_agent_runtime::image::{Inventory, Listed};
 use serde::Serialize;
@@ -95,7 +95,7 @@ fn mebibytes(bytes: u64) -> String {
 
 fn import(inventory: &Inventory, file: &Path) -> Result<Vec<Listed>> {
     if file != Path::new("-") {
-        let archive = File::open(file).with_context(|| format!("cannot open {}", file.display()))?;
+        let archive = File::open(file).cannot("open", file)?;
         if archive.metadata()?.is_dir() {
             bail!("{0} is a directory; for an OCI layout: tar -C {0} -c . | kontiki image import", file.display());
         }

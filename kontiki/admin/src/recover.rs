@@ -18,7 +18,7 @@ use std::{
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use kontiki_access::{cluster::Cluster, target::Target};
-use kontiki_host::files;
+use kontiki_host::files::{self, PathContext as _};
 use kontiki_master::recovery::{BEFORE, IDENTITY, RECOVERED, finish};
 use kontiki_pki::{identity::Master, random};
 use store::{
@@ -185,7 +185,7 @@ async fn prepare(dir: &Path, master: &Master, view: View) -> Result<()> {
     let data = dir.join(RECOVERED);
     let seed_member = crate::restore::seed_member(&new);
     if data.exists() {
-        fs::remove_dir_all(&data).with_context(|| format!("cannot remove {}", data.display()))?;
+        fs::remove_dir_all(&data).cannot("remove", &data)?;
     }
     let skip = restore::revisions_to_skip(view.revision(), apimachinery::clock::system_time());
     tokio::task::spawn_blocking(move || restore::plant(&data, &view, &seed_member, skip)).await??;

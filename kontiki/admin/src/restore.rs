@@ -20,7 +20,7 @@ use kontiki_backup::{
     name::Entry,
 };
 use kontiki_config::Config;
-use kontiki_host::{files, text::age};
+use kontiki_host::{files::{self, PathContext as _}, text::age};
 use kontiki_master::MasterArgs;
 use kontiki_pki::{
     identity::{Master, Settings},
@@ -52,7 +52,7 @@ const ROOT_CA_KEY: &[u8] = b"/registry/configmaps/kube-system/kube-root-ca.crt";
 const RESTORING: &str = "restoring";
 
 fn lock_marker(dir: &Path) -> Result<File> {
-    let marker = File::create(dir.join(RESTORING)).with_context(|| format!("cannot write in {}", dir.display()))?;
+    let marker = File::create(dir.join(RESTORING)).cannot("write in", dir)?;
     marker.try_lock().with_context(|| format!("another restore is writing {}: wait until it ends", dir.display()))?;
     Ok(marker)
 }
@@ -63,7 +63,7 @@ pub fn prepare_dir(dir: &Path) -> Result<()> {
         let _marker = lock_marker(dir)?;
         let data = dir.join("data");
         if data.exists() && !dir.join("master.json").try_exists()? {
-            fs::remove_dir_all(&data).with_context(|| format!("cannot remove {}", data.display()))?;
+            fs::remove_dir_all(&data).cannot("remove", &data)?;
         }
         files::remove_durably(&dir.join(RESTORING))?;
     }
@@ -84,7 +84,7 @@ fn check_is_file(file: &Path) -> Result<()> {
         "this command restores a file, not a bucket: download the backup that `kontiki backup list URL` shows, or use \
          `kontiki install server --restore URL`"
     );
-    let found = fs::metadata(file).with_context(|| format!("cannot read {}", file.display()))?;
+    let found = fs::metadata(file).cannot("read", file)?;
     ensure!(!found.is_dir(), "{} is a directory: name the backup or the snapshot in it", file.display());
     Ok(())
 }

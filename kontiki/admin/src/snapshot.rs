@@ -9,8 +9,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use clap::{Args, Subcommand};
+use kontiki_host::files::PathContext as _;
 use kontiki_access::connection::{self, Connection, TargetArgs};
 use kontiki_master::MasterArgs;
 use kontiki_pki::identity::Master;
@@ -135,7 +136,7 @@ async fn download(source: &Source<'_>, file: &Path) -> Result<(Contents, bool)> 
     };
     match done {
         Ok(done) => {
-            fs::rename(&unfinished, file).with_context(|| format!("cannot write {}", file.display()))?;
+            fs::rename(&unfinished, file).cannot("write", file)?;
             fs::File::open(folder_of(file))?.sync_all()?;
             Ok(done)
         }
@@ -156,7 +157,7 @@ pub(crate) fn folder_of(file: &Path) -> &Path {
 
 /// What a snapshot holds, as text.
 fn describe(file: &Path, contents: &Contents) -> Result<String> {
-    let size = fs::metadata(file).with_context(|| format!("cannot read {}", file.display()))?.len();
+    let size = fs::metadata(file).cannot("read", file)?.len();
     Ok(format!("{}: {size} bytes, whole and undamaged\n{}", file.display(), crate::restore::describe(contents)))
 }
 

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 use nix::{
     errno::Errno,
     fcntl::{Flock, FlockArg},
@@ -18,6 +18,16 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 /// How long a process that was killed may take to end: the kernel gives its memory back first.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
+
+/// Says in an error what could not be done with which file.
+pub trait PathContext<T, E>: anyhow::Context<T, E> + Sized {
+    /// Adds the context "cannot `verb` `path`".
+    fn cannot(self, verb: &str, path: &Path) -> Result<T> {
+        self.with_context(|| format!("cannot {verb} {}", path.display()))
+    }
+}
+
+impl<T, E, R: anyhow::Context<T, E>> PathContext<T, E> for R {}
 
 /// Writes `content` to `path` with these permissions: after a crash the file has the old content or the new one, whole.
 pub fn write_durably(path: &Path, content: &[u8], mode: u32) -> Result<()> {
@@ -33,7 +43,7 @@ pub fn write_durably(path: &Path, content: &[u8], mode: u32) -> Result<()> {
             None => Ok(()),
         }
     };
-    write().with_context(|| format!("cannot write {}", path.display()))
+    write().cannot("write", path)
 }
 
 /// Removes a file, if it is there, so that it stays removed after a crash.
@@ -42,20 +52,20 @@ pub fn remove_durably(path: &Path) -> Result<()> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
         removed => removed.and_then(|()| path.parent().map_or(Ok(()), |dir| fs::File::open(dir)?.sync_all())),
     };
-    removed.with_context(|| format!("cannot remove {}", path.display()))
+    removed.cannot("remove", path)
 }
 
 /// Reads a JSON file, if it is there.
 pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
     let Some(text) = read_if_present(path)? else { return Ok(None) };
-    serde_json::from_slice(&text).map(Some).with_context(|| format!("cannot read {}", path.display()))
+    serde_json::from_slice(&text).map(Some).cannot("read", path)
 }
 
 /// The content of a file, or `None` if there is no such file.
 pub fn read_if_present(path: &Path) -> Result<Option<Vec<u8>>> {
     match fs::read(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-        read => read.map(Some).with_context(|| format!("cannot read {}", path.display())),
+        read => read.map(Some).cannot("read", path),
     }
 }
 
@@ -88,11 +98,11 @@ impl TryFrom<u32> for Format {
 pub fn lock(dir: &Path) -> Result<Flock<fs::File>> {
     let path = dir.join("lock");
     let open = fs::OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&path);
-    let file = open.with_context(|| format!("cannot open {}", path.display()))?;
+    let file = open.cannot("open", &path)?;
     match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
         Ok(lock) => Ok(lock),
         Err((_, Errno::EWOULDBLOCK)) => bail!("{} is in use by a running master", dir.display()),
-        Err((_, error)) => Err(error).with_context(|| format!("cannot lock {}", path.display())),
+        Err((_, error)) => Err(error).cannot("lock", &path),
     }
 }
 
@@ -111,7 +121,7 @@ pub async fn lock_with_timeout(dir: &Path) -> Result<Flock<fs::File>> {
 pub fn private_folder(path: &Path) -> Result<()> {
     fs::create_dir_all(path)
         .and_then(|()| fs::set_permissions(path, fs::Permissions::from_mode(0o700)))
-        .with_context(|| format!("cannot create the directory {}", path.display()))
+        .cannot("create the directory", path)
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ use kontiki_backup::{
     name::Entry,
     retention::newest_first,
 };
-use kontiki_host::files;
+use kontiki_host::files::{self, PathContext as _};
 use kontiki_pki::records;
 use store::{Proposal, Store};
 use tokio::time::Instant;
@@ -49,7 +49,7 @@ pub fn hold_uploads(master_dir: &Path) -> Result<File> {
     let dir = master_dir.join(BACKUPS_DIR);
     files::private_folder(&dir)?;
     let hold = File::open(&dir).and_then(|file| file.lock().map(|()| file));
-    hold.with_context(|| format!("cannot lock {}", dir.display()))
+    hold.cannot("lock", &dir)
 }
 
 fn are_uploads_held(dir: &Path) -> bool {

@@ -4,6 +4,7 @@ use std::{fs, path::Path};
 
 use anyhow::{Context as _, Result};
 use kontiki_pki::{identity::Master, keys::Keys};
+use kontiki_host::files::PathContext as _;
 
 use crate::{certificates, rejoin};
 
@@ -42,5 +43,5 @@ pub fn finish(dir: &Path) -> Result<()> {
         fs::remove_dir_all(&tokens).context("the old tokens cannot be removed")?;
     }
     master.save(dir)?;
-    fs::remove_file(&path).with_context(|| format!("cannot remove {}", path.display()))
+    fs::remove_file(&path).cannot("remove", &path)
 }

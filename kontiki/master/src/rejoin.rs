@@ -27,7 +27,7 @@ use kontiki_access::{
     etcd,
     peers::{self, Peers},
 };
-use kontiki_host::files;
+use kontiki_host::files::{self, PathContext as _};
 use kontiki_pki::{
     Pair,
     identity::Master,
@@ -117,7 +117,7 @@ fn data_is_gone(dir: &Path, master: &Master) -> Result<Option<Loss>> {
     let data = dir.join("data");
     let log = data.join("wal");
     let has_log =
-        store::has_log(&RealDisk, &data).with_context(|| format!("cannot read the directory {}", log.display()))?;
+        store::has_log(&RealDisk, &data).cannot("read the directory", &log)?;
     let loss = || Loss::Damaged(anyhow::anyhow!("{} is gone", if data.exists() { log } else { data }.display()));
     Ok((was_there && !has_log).then(loss))
 }
@@ -327,12 +327,7 @@ pub(crate) fn finish(dir: &Path) -> Result<()> {
 
 /// Forgets a rejoining: it is done, or this master begins again with the data it has.
 pub(crate) fn give_up(dir: &Path) -> Result<()> {
-    let path = dir.join(REJOINING);
-    if !path.exists() {
-        return Ok(());
-    }
-    let removed = fs::remove_file(&path).and_then(|()| fs::File::open(dir)?.sync_all());
-    removed.with_context(|| format!("cannot remove {}", path.display()))
+    files::remove_durably(&dir.join(REJOINING))
 }
 
 /// The data of the former member goes out of the way; of those that were set aside earlier, only diverged ones are kept.

@@ -13,9 +13,9 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
-use kontiki_host::files;
+use kontiki_host::files::{self, PathContext as _};
 use store::{Store, env::RealDisk};
 use tokio_util::sync::CancellationToken;
 
@@ -106,7 +106,7 @@ fn rotate(
         remove(&spare)?;
         written = write(&file);
     }
-    written.with_context(|| format!("cannot write {}", file.display()))?;
+    written.cannot("write", &file)?;
     for mut backups in newest_first(dir, now, is_own)? {
         while backups.len() > *keep
             && let Some(spare) = take_least_needed(&mut backups, *every)
@@ -162,7 +162,7 @@ fn remove_unfinished(dir: &Path) -> Result<()> {
 
 fn files_ending(dir: &Path, suffix: &str) -> Result<Vec<PathBuf>> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(dir).with_context(|| format!("cannot read {}", dir.display()))? {
+    for entry in fs::read_dir(dir).cannot("read", dir)? {
         let entry = entry?;
         if entry.file_name().to_string_lossy().ends_with(suffix) {
             found.push(entry.path());
@@ -172,7 +172,7 @@ fn files_ending(dir: &Path, suffix: &str) -> Result<Vec<PathBuf>> {
 }
 
 fn remove(file: &Path) -> Result<()> {
-    fs::remove_file(file).with_context(|| format!("cannot remove {}", file.display()))
+    fs::remove_file(file).cannot("remove", file)
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use jiff::Timestamp;
 use kontiki_api::revocation::{self, Certificate};
-use kontiki_host::files;
+use kontiki_host::files::{self, PathContext as _};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SanType,
@@ -61,7 +61,7 @@ impl Pair {
     pub fn load(dir: &Path, stem: &str) -> Result<Self> {
         let read = |ending: &str| {
             let path = dir.join(format!("{stem}.{ending}"));
-            std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))
+            std::fs::read_to_string(&path).cannot("read", &path)
         };
         Ok(Self { cert: read("crt")?, key: read("key")? })
     }

@@ -14,7 +14,7 @@
 use std::{fs, path::Path};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use kontiki_host::files::{self, Format};
+use kontiki_host::files::{self, Format, PathContext as _};
 use ring::{
     aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey},
     hmac,
@@ -102,7 +102,7 @@ impl Keys {
             rotation: files::read_json(&pki.join(STATE))?.unwrap_or_default(),
             authorities: Authorities::load(pki)?.pairs(),
             service_account_key: fs::read_to_string(&path)
-                .with_context(|| format!("cannot read {}", path.display()))?,
+                .cannot("read", &path)?,
         })
     }
 

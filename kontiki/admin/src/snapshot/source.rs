@@ -17,6 +17,7 @@ use kontiki_access::{
 use proto::etcdserverpb::SnapshotRequest;
 use store::SNAPSHOT_UP_TO_DATE;
 use tokio::time::timeout;
+use kontiki_host::files::PathContext as _;
 
 /// A master that sends nothing for this long is given up for the next.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -54,7 +55,7 @@ impl Source<'_> {
     pub(super) async fn fetch(&self, path: &Path) -> Result<bool> {
         let (up_to_date, mut pieces) = self.open().await?;
         let open = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path);
-        let mut file = open.with_context(|| format!("cannot write {}", path.display()))?;
+        let mut file = open.cannot("write", path)?;
         while let Some(piece) = timeout(STALL_TIMEOUT, pieces.next()).await.context("the transfer has stalled")? {
             let piece = piece?;
             tokio::task::block_in_place(|| file.write_all(&piece))?;

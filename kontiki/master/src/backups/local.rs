@@ -16,7 +16,7 @@ use kontiki_backup::{
     name::{Entry, Name},
     retention::newest_first,
 };
-use kontiki_host::files;
+use kontiki_host::files::{self, PathContext as _};
 use kontiki_pki::{
     identity::{Master, Settings},
     keys::Keys,
@@ -152,7 +152,7 @@ fn own_backups(dir: &Path, settings: &Settings) -> Result<Vec<Entry>> {
 
 /// The free and the total bytes of a file system.
 fn space(dir: &Path) -> Result<(u64, u64)> {
-    let stat = rustix::fs::statvfs(dir).with_context(|| format!("cannot read the free space of {}", dir.display()))?;
+    let stat = rustix::fs::statvfs(dir).cannot("read the free space of", dir)?;
     Ok((stat.f_bavail.saturating_mul(stat.f_frsize), stat.f_blocks.saturating_mul(stat.f_frsize)))
 }
 

@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 use apimachinery::cidr::Cidr;
 use apiserver::{AdmissionOptions, ApiServer, DirectDialer, RuntimeConfig};
-use kontiki_host::{files, machine, runtime::block_on, shutdown};
+use kontiki_host::{files::{self, PathContext as _}, machine, runtime::block_on, shutdown};
 use kontiki_pki::{
     Authorities, Leaf, Pair,
     keys::Keys,
@@ -126,7 +126,7 @@ pub fn run(mut args: KubeApiserverArgs) -> Result<()> {
 }
 
 fn read(file: &Path) -> Result<String> {
-    std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))
+    std::fs::read_to_string(file).cannot("read", file)
 }
 
 /// Starts a store of one member. Nobody else can use its ports, since its CA never leaves this process.
