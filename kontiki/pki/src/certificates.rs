@@ -290,6 +290,14 @@ pub struct AuthorityPairs {
     pub front_proxy: Pair,
 }
 
+impl AuthorityPairs {
+    pub(crate) fn save(&self, dir: &Path) -> Result<()> {
+        self.store.save(dir, "store-ca")?;
+        self.cluster.save(dir, "cluster-ca")?;
+        self.front_proxy.save(dir, "front-proxy-ca")
+    }
+}
+
 impl Authorities {
     /// Three new CAs.
     pub fn generate(cluster_id: u64) -> Result<Self> {
@@ -326,9 +334,7 @@ impl Authorities {
 
     /// Writes them below `dir`, durably.
     pub fn save(&self, dir: &Path) -> Result<()> {
-        self.store.pair().save(dir, "store-ca")?;
-        self.cluster.pair().save(dir, "cluster-ca")?;
-        self.front_proxy.pair().save(dir, "front-proxy-ca")
+        self.pairs().save(dir)
     }
 
     /// Reads what [`Authorities::save`] wrote. A successor's certificate that follows a CA's own during a rotation is left out.

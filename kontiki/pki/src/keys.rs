@@ -15,15 +15,11 @@ use std::{fs, path::Path};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use kontiki_host::files::{self, Format, PathContext as _};
-use ring::{
-    aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey},
-    hmac,
-    rand::{SecureRandom as _, SystemRandom},
-};
+use ring::{aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey}, hmac};
 use rustls::pki_types::{PrivateKeyDer, pem::PemObject as _};
 use serde::{Deserialize, Serialize};
 
-use crate::certificates::{Authorities, AuthorityPairs, Pair, pem_blocks};
+use crate::{certificates::{Authorities, AuthorityPairs, Pair, pem_blocks}, random::random};
 
 /// The row of the store with the newest [`Keys`].
 pub const ROW: &str = "/kontiki/credentials/keys";
@@ -118,10 +114,7 @@ impl Keys {
     /// Replaces the files, all or none as far as [`Keys::load`] can tell.
     pub fn save(&self, pki: &Path) -> Result<()> {
         files::write_durably(&pki.join(PENDING), &serde_json::to_vec(self)?, 0o600)?;
-        let AuthorityPairs { store, cluster, front_proxy } = self.trusted();
-        store.save(pki, "store-ca")?;
-        cluster.save(pki, "cluster-ca")?;
-        front_proxy.save(pki, "front-proxy-ca")?;
+        self.trusted().save(pki)?;
         files::write_durably(&pki.join(SERVICE_ACCOUNT_KEY), self.service_account_key.as_bytes(), 0o600)?;
         if self.rotation.epoch == 0 {
             files::remove_durably(&pki.join(STATE))?;
@@ -193,8 +186,7 @@ impl Keys {
 
     /// The value of [`ROW`]: format, nonce, ciphertext.
     pub fn seal(&self, master_key: &[u8; 32]) -> Result<Vec<u8>> {
-        let mut nonce = [0; NONCE_LEN];
-        SystemRandom::new().fill(&mut nonce).map_err(|_| anyhow!("the system's random source failed"))?;
+        let nonce = random::<NONCE_LEN>()?;
         let mut sealed = serde_json::to_vec(self)?;
         cipher(master_key)?
             .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(ROW), &mut sealed)

@@ -7,10 +7,7 @@ use std::{fmt, str::FromStr};
 
 use anyhow::{Context as _, Result, ensure};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use ring::{
-    digest::{SHA256, digest},
-    rand::{SecureRandom, SystemRandom},
-};
+use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use store::{
     View,
@@ -21,10 +18,7 @@ use x509_parser::{
     pem::{Pem, parse_x509_pem},
 };
 
-use crate::{
-    keys::Keys,
-    records::{self, TOKENS},
-};
+use crate::{keys::Keys, records::{self, TOKENS}, random::random};
 
 /// Prefix and version of the format.
 const PREFIX: &str = "kontiki1";
@@ -67,7 +61,9 @@ impl Token {
     pub fn generate(authority_pem: &str, role: Role, expires: u64, uses: u32) -> Result<(Self, Record)> {
         let (_, pem) = parse_x509_pem(authority_pem.as_bytes()).context("the CA certificate is not PEM")?;
         let authority_hash = authority_hash(&pem.contents)?;
-        let token = Self { authority_hash, id: random_text(6)?, secret: random_text(24)? };
+        let id = URL_SAFE_NO_PAD.encode(random::<6>()?);
+        let secret = URL_SAFE_NO_PAD.encode(random::<24>()?);
+        let token = Self { authority_hash, id, secret };
         let record = Record { secret_hash: hash(token.secret.as_bytes()), role, expires, uses_left: uses };
         Ok((token, record))
     }
@@ -157,12 +153,6 @@ pub(crate) fn authority_hash(certificate: &[u8]) -> Result<String> {
 /// SHA-256, in URL-safe base64.
 pub fn hash(bytes: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(digest(&SHA256, bytes))
-}
-
-fn random_text(bytes: usize) -> Result<String> {
-    let mut random = vec![0; bytes];
-    SystemRandom::new().fill(&mut random).map_err(|_| anyhow::anyhow!("the system's random source failed"))?;
-    Ok(URL_SAFE_NO_PAD.encode(random))
 }
 
 /// A token given as text, or as `@FILE`.
