@@ -4,6 +4,7 @@ use std::{path::Path, time::Duration};
 
 use anyhow::{Context as _, Result};
 use hyper_util::{client::legacy::connect::HttpConnector, rt::TokioIo};
+use kontiki_host::files::PathContext as _;
 use kontiki_pki::Pair;
 use proto::etcdserverpb::{
     Member, MemberListRequest, MemberRemoveRequest, StatusRequest, StatusResponse, cluster_client::ClusterClient,
@@ -14,7 +15,6 @@ use store::{Impairment, WriteCoalescer, state_machine::Position};
 use tokio::net::TcpStream;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 use tower::ServiceExt as _;
-use kontiki_host::files::PathContext as _;
 
 /// How long one call may take.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);

@@ -14,11 +14,11 @@ use std::{
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use kontiki_api::revocation::Certificate;
+use kontiki_host::files::PathContext as _;
 use kontiki_pki::Pair;
 use kube::config::{AuthInfo, Cluster, Context, Kubeconfig};
 use secrecy::ExposeSecret as _;
 use serde_json::Value;
-use kontiki_host::files::PathContext as _;
 
 use crate::api_access::{ApiAccess, plugin};
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, Result};
 use apimachinery::view::{UnstructuredList, View as _, coordination::v1::Lease, core::v1 as core};
 use kontiki_api::node_network::{RECORD, REPORT, Record, Report, agent_address};
-use serde_json::Value;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 /// A node, as `kontiki status` shows it.
 pub struct Node {

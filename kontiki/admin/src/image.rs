@@ -13,7 +13,7 @@ use kontiki_access::{
     cluster::{Cluster, clusters},
     output::{OutputArgs, cell},
 };
-use kontiki_host::{text::align, files::PathContext as _};
+use kontiki_host::{files::PathContext as _, text::align};
 use kontiki_pki::identity::Node;
 use node_agent_runtime::image::{Inventory, Listed};
 use serde::Serialize;

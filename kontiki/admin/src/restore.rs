@@ -20,7 +20,10 @@ use kontiki_backup::{
     name::Entry,
 };
 use kontiki_config::Config;
-use kontiki_host::{files::{self, PathContext as _}, text::age};
+use kontiki_host::{
+    files::{self, PathContext as _},
+    text::age,
+};
 use kontiki_master::MasterArgs;
 use kontiki_pki::{
     identity::{Master, Settings},

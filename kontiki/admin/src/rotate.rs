@@ -11,7 +11,7 @@ use apimachinery::view::{
     metadata,
 };
 use clap::{Args, Subcommand};
-use kontiki_access::{admin::Admin, objects, api_access::ApiAccess};
+use kontiki_access::{admin::Admin, api_access::ApiAccess, objects};
 use kontiki_pki::{
     Leaf, identity,
     keys::{self, Keys},
@@ -21,7 +21,7 @@ use proto::etcdserverpb::RequestOp;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use crate::{master_dir::AdminArgs, cluster::into_items};
+use crate::{cluster::into_items, master_dir::AdminArgs};
 
 mod ca;
 mod secrets_key;

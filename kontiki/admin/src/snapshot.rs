@@ -11,8 +11,8 @@ use std::{
 
 use anyhow::{Result, bail, ensure};
 use clap::{Args, Subcommand};
-use kontiki_host::files::PathContext as _;
 use kontiki_access::connection::{self, Connection, TargetArgs};
+use kontiki_host::files::PathContext as _;
 use kontiki_master::MasterArgs;
 use kontiki_pki::identity::Master;
 use store::restore::Contents;
@@ -161,12 +161,7 @@ fn describe(file: &Path, contents: &Contents) -> Result<String> {
     Ok(format!("{}: {size} bytes, whole and undamaged\n{}", file.display(), crate::restore::describe(contents)))
 }
 
-/// Makes the directory of a new master that begins with a snapshot or a backup. Its cluster is a copy.
-pub async fn restore(args: &RestoreArgs, say: &mut dyn FnMut(&str)) -> Result<Master> {
-    restore_as(args, false, say).await
-}
-
-/// The same, and `takes_over` is as `--take-over`.
+/// Makes the directory of a new master that begins with a snapshot or a backup. Unless it `takes_over`, its cluster is a copy.
 pub async fn restore_as(args: &RestoreArgs, takes_over: bool, say: &mut dyn FnMut(&str)) -> Result<Master> {
     crate::restore::prepare_dir(&args.dir)?;
     let mut saved = Saved::read(&args.file, &args.keys_from).await?;

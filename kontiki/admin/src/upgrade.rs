@@ -10,7 +10,13 @@ use anyhow::{Context as _, Result, bail, ensure};
 use apimachinery::text::printable;
 use apimachinery::view::{View as _, core::v1::Node, metadata};
 use clap::{Arg, ArgGroup, Args};
-use kontiki_access::{api_access::ApiAccess, connection::{Connection, TargetArgs}, output::OutputArgs, store_report::MemberReport, objects};
+use kontiki_access::{
+    api_access::ApiAccess,
+    connection::{Connection, TargetArgs},
+    objects,
+    output::OutputArgs,
+    store_report::MemberReport,
+};
 use kontiki_host::{flags::long_duration, release};
 use kontiki_upgrade::{
     old_masters,

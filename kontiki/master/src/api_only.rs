@@ -16,14 +16,18 @@ use store::Store;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::{crashes::{CrashLoop, Crashes}, notice::Notice};
+use crate::{
+    crashes::{CrashLoop, Crashes},
+    notice::Notice,
+};
 
 /// What an administrator can do about a master that serves only the API.
 pub const ADVICE: &str = "delete the object that was changed just before the first crash, or give the master more memory; \
     restart the master to end the wait";
 
 /// The notice that a master serves only the API.
-pub const NOTICE: Notice = Notice { label: "kontiki.io/api-only", component: COMPONENT, user: "system:kontiki:api-only" };
+pub const NOTICE: Notice =
+    Notice { label: "kontiki.io/api-only", component: COMPONENT, user: "system:kontiki:api-only" };
 const COMPONENT: &str = "kontiki-api-only";
 const POLL: Duration = Duration::from_secs(1);
 /// Crashes are forgotten once everything has run for this long.

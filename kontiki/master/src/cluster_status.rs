@@ -19,6 +19,7 @@ use kontiki_api::{
     cluster_status::{BACKED_UP, ClusterState, ClusterStatus, ClusterStatusSpec, NAME, UPGRADED},
     condition::{self, Condition, Status, Time},
 };
+use kontiki_pki::records;
 use kontiki_upgrade::summary::{Summary, Verdict};
 use kube::api::{Api, Patch, PatchParams};
 use prometheus_client::metrics::{family::Family, gauge::Gauge};
@@ -85,8 +86,8 @@ impl<'a> Reporter<'a> {
     /// The feature level, and the revisions of the rows that the status follows from.
     fn inputs(&self) -> (u32, Vec<i64>) {
         let store = &self.upgrades.service.store;
-        let backups = store.view().prefix(backup_record::ROWS.as_bytes(), b"", usize::MAX, 0);
-        let rows = backups.into_iter().flat_map(|found| found.kvs).chain(self.upgrades.plan_row());
+        let backups = records::rows(&store.view(), backup_record::ROWS);
+        let rows = backups.into_iter().flatten().chain(self.upgrades.plan_row());
         (store.feature_level(), rows.map(|row| row.mod_revision).collect())
     }
 

@@ -13,7 +13,11 @@ pub const ADVICE: &str = "keep the master running until the repair is done, and 
     docs/how-to/masters.md#damaged-files";
 
 /// The notice that a master has found damaged files lately.
-pub const NOTICE: Notice = Notice { label: "kontiki.io/damaged-files", component: "kontiki-damaged-files", user: "system:kontiki:damaged-files" };
+pub const NOTICE: Notice = Notice {
+    label: "kontiki.io/damaged-files",
+    component: "kontiki-damaged-files",
+    user: "system:kontiki:damaged-files",
+};
 const POLL: Duration = Duration::from_secs(2);
 
 /// Keeps the notice posted for as long as the store lists a file.

@@ -3,7 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, Result, bail};
-use kontiki_pki::master_key::path;
+use kontiki_pki::{master_key::path, records};
 use store::{Store, View};
 
 /// Between two questions whether this master knows the cluster's state.
@@ -11,8 +11,8 @@ const ASK_EVERY: Duration = Duration::from_secs(1);
 
 /// The first data key of a state that this master key does not open: Secrets under it would be lost.
 pub fn unopened(master_key: &[u8; 32], view: &View) -> Result<Option<String>> {
-    let page = view.prefix(apiserver::DATA_KEYS.as_bytes(), b"", usize::MAX, 0)?;
-    let mut keys = page.kvs.iter().map(|row| (String::from_utf8_lossy(&row.key), &row.value));
+    let rows = records::rows(view, apiserver::DATA_KEYS)?;
+    let mut keys = rows.iter().map(|row| (String::from_utf8_lossy(&row.key), &row.value));
     Ok(keys
         .find(|(name, value)| !apiserver::opens_data_key(master_key, name, value))
         .map(|(name, _)| name.into_owned()))

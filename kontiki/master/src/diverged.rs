@@ -18,14 +18,21 @@ use apiserver::ApiServer;
 use kontiki_host::files;
 use store::{Owner, Status, Store, WritesInDoubt, env::RealDisk};
 
-use crate::{notice::Notice, rejoin::{DIVERGED, IN_DOUBT}};
+use crate::{
+    notice::Notice,
+    rejoin::{DIVERGED, IN_DOUBT},
+};
 
 /// What an administrator can do about writes in doubt.
 pub const ADVICE: &str = "repeat the listed changes that matter, then remove that directory; see \
     docs/how-to/masters.md#after-a-disk-was-rolled-back-or-cloned";
 
 /// The notice that a master keeps data with writes in doubt.
-pub const NOTICE: Notice = Notice { label: "kontiki.io/writes-in-doubt", component: "kontiki-writes-in-doubt", user: "system:kontiki:writes-in-doubt" };
+pub const NOTICE: Notice = Notice {
+    label: "kontiki.io/writes-in-doubt",
+    component: "kontiki-writes-in-doubt",
+    user: "system:kontiki:writes-in-doubt",
+};
 const POLL: Duration = Duration::from_secs(2);
 
 /// Adds the list and the snapshot to the data of a store that has stopped, if it has writes in doubt.

@@ -10,7 +10,11 @@ use apimachinery::stored::StoredObject;
 use apiserver::{ApiServer, SourceEvent};
 use futures_util::StreamExt as _;
 use parking_lot::Mutex;
-use prometheus_client::{encoding::{DescriptorEncoder, EncodeMetric as _}, metrics::{MetricType, gauge::ConstGauge}, collector::Collector};
+use prometheus_client::{
+    collector::Collector,
+    encoding::{DescriptorEncoder, EncodeMetric as _},
+    metrics::{MetricType, gauge::ConstGauge},
+};
 use store::Store;
 
 mod acme_status;

@@ -19,6 +19,7 @@ use axum::{
 };
 use futures_util::{FutureExt, StreamExt as _, stream};
 use k8s_openapi::api::core::v1::{ContainerImage, NodeAddress};
+use kontiki_access::objects;
 use kontiki_api::{
     image_sharing::{self, Answer, Claim, Findings, Peer, Question, Reader, Survey, Want},
     node_network::{PROVIDED_ADDRESSES, RECORD, Record, agent_addresses},
@@ -28,7 +29,6 @@ use tokio::{
     sync::{Mutex, Semaphore},
     time::{Instant, sleep, timeout, timeout_at},
 };
-use kontiki_access::objects;
 
 use crate::{
     admin_routes::body_holding,

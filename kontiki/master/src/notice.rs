@@ -7,7 +7,7 @@ use apimachinery::view::{
     View as _,
     coordination::v1::{Lease, LeaseList},
 };
-use apiserver::{MASTERS, UserInfo, ApiServer};
+use apiserver::{ApiServer, MASTERS, UserInfo};
 use http::{Method, Request, header};
 use serde_json::{Value, json};
 use tokio::time::timeout;

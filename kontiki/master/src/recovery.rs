@@ -3,8 +3,8 @@
 use std::{fs, path::Path};
 
 use anyhow::{Context as _, Result};
-use kontiki_pki::{identity::Master, keys::Keys};
 use kontiki_host::files::PathContext as _;
+use kontiki_pki::{identity::Master, keys::Keys};
 
 use crate::{certificates, rejoin};
 

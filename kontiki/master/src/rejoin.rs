@@ -116,8 +116,7 @@ fn data_is_gone(dir: &Path, master: &Master) -> Result<Option<Loss>> {
     let was_there = fs::read_to_string(dir.join(STARTED)).is_ok_and(|known| known == started(master));
     let data = dir.join("data");
     let log = data.join("wal");
-    let has_log =
-        store::has_log(&RealDisk, &data).cannot("read the directory", &log)?;
+    let has_log = store::has_log(&RealDisk, &data).cannot("read the directory", &log)?;
     let loss = || Loss::Damaged(anyhow::anyhow!("{} is gone", if data.exists() { log } else { data }.display()));
     Ok((was_there && !has_log).then(loss))
 }

@@ -15,11 +15,17 @@ use std::{fs, path::Path};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use kontiki_host::files::{self, Format, PathContext as _};
-use ring::{aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey}, hmac};
+use ring::{
+    aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey},
+    hmac,
+};
 use rustls::pki_types::{PrivateKeyDer, pem::PemObject as _};
 use serde::{Deserialize, Serialize};
 
-use crate::{certificates::{Authorities, AuthorityPairs, Pair, pem_blocks}, random::random};
+use crate::{
+    certificates::{Authorities, AuthorityPairs, Pair, pem_blocks},
+    random::random,
+};
 
 /// The row of the store with the newest [`Keys`].
 pub const ROW: &str = "/kontiki/credentials/keys";
@@ -97,8 +103,7 @@ impl Keys {
         Ok(Self {
             rotation: files::read_json(&pki.join(STATE))?.unwrap_or_default(),
             authorities: Authorities::load(pki)?.pairs(),
-            service_account_key: fs::read_to_string(&path)
-                .cannot("read", &path)?,
+            service_account_key: fs::read_to_string(&path).cannot("read", &path)?,
         })
     }
 

@@ -8,7 +8,11 @@ use std::{
 use anyhow::{Context as _, Result};
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use jiff::Timestamp;
-use kontiki_access::{connection::without_stragglers, culprits::{Culprit, causes}, objects::{self, Node}};
+use kontiki_access::{
+    connection::without_stragglers,
+    culprits::{Culprit, causes},
+    objects::{self, Node},
+};
 use kontiki_preflight::Finding;
 use node_agent_network::network::impairment::{ImpairedPeer, Symptom};
 use serde::{Deserialize, de::DeserializeOwned};
@@ -205,7 +209,9 @@ mod tests {
     #[test]
     fn a_node_that_is_not_ready_is_reported_once_even_without_the_analysis() {
         let nodes = |ready: &str| {
-            [objects::node(&json!({"metadata": {"name": "w1"}, "status": {"conditions": [{"type": "Ready", "status": ready}]}}))]
+            [objects::node(
+                &json!({"metadata": {"name": "w1"}, "status": {"conditions": [{"type": "Ready", "status": ready}]}}),
+            )]
         };
         count(&nodes("True"), None).unwrap().assert(Level::Ok, &["1 of 1 Ready"]);
         count(&nodes("Unknown"), None).unwrap().assert(Level::Failed, &["not Ready: w1"]);

@@ -12,7 +12,8 @@ const FILES: &str = "files";
 
 /// The names of those that keep crashing, if they are known, and the findings.
 pub(super) async fn check(kube: &kube::Client, store: &StoreReport) -> (Option<Vec<String>>, Vec<Finding>) {
-    let notices = tokio::try_join!(api_only::NOTICE.list(kube), diverged::NOTICE.list(kube), damaged_files::NOTICE.list(kube));
+    let notices =
+        tokio::try_join!(api_only::NOTICE.list(kube), diverged::NOTICE.list(kube), damaged_files::NOTICE.list(kube));
     let (limited, diverged, damaged) = match notices {
         Ok(all) => all,
         Err(error) => {

@@ -14,10 +14,10 @@ use kontiki_access::{
     etcd,
     routes::SNAPSHOT_PATH,
 };
+use kontiki_host::files::PathContext as _;
 use proto::etcdserverpb::SnapshotRequest;
 use store::SNAPSHOT_UP_TO_DATE;
 use tokio::time::timeout;
-use kontiki_host::files::PathContext as _;
 
 /// A master that sends nothing for this long is given up for the next.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);

@@ -77,7 +77,8 @@ pub(super) fn node(node: &Node) -> Finding {
         let finding = Finding::new(&it, Cause::NodeSick, "cannot start pods").detail(sick.message);
         return finding.fix("repair that, and the node takes pods again by itself");
     }
-    Finding::healthy(&it,
+    Finding::healthy(
+        &it,
         if node.spec.or_empty().unschedulable == Some(true) { "is ready, and cordoned" } else { "is ready" },
     )
 }

@@ -16,7 +16,13 @@ use k8s_openapi::api::{
 use kontiki_api::host_claim::HostClaim;
 use serde::Serialize;
 
-use super::{Cause, Finding, Found, World, cluster, fields::{OrEmpty as _, annotation, name}, follow, object::{Kind, Object, SECRETS, SERVICES, subject}, own_kinds::HOST_CLAIMS};
+use super::{
+    Cause, Finding, Found, World, cluster,
+    fields::{OrEmpty as _, annotation, name},
+    follow,
+    object::{Kind, Object, SECRETS, SERVICES, subject},
+    own_kinds::HOST_CLAIMS,
+};
 use crate::any_kind::Subject;
 
 const CONTROLLER: &str = "kontiki.io/ingress-controller";
@@ -137,9 +143,9 @@ pub(super) fn diagnose(world: &World, object: &Ingress) -> Finding {
     let problem = if is_only_acme { "needs a certificate" } else { "cannot serve all of its routes" };
     match addresses.first() {
         _ if !causes.is_empty() => Finding::because(&it, problem, causes),
-        Some(address) => Finding::healthy(&it,
-            format!("is served at {}{}", address.ip.or_empty(), address.hostname.or_empty()),
-        ),
+        Some(address) => {
+            Finding::healthy(&it, format!("is served at {}{}", address.ip.or_empty(), address.hostname.or_empty()))
+        }
         None if world.age(&object.metadata.creation_timestamp) < CONTROLLER_SECONDS => {
             Finding::in_progress(&it, "waits for its address")
         }

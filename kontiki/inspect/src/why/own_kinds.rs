@@ -76,9 +76,7 @@ pub(super) fn diagnose(it: &Subject, object: &Generic) -> Finding {
     match (failure(it, object), ready(object)) {
         (Some(failure), _) if failure.object == *it => failure,
         (Some(failure), _) => Finding::because(it, "is not ready", vec![failure]),
-        (None, Some(ready)) if ready.status == Status::True => {
-            Finding::healthy(it, "is ready").detail(ready.message)
-        }
+        (None, Some(ready)) if ready.status == Status::True => Finding::healthy(it, "is ready").detail(ready.message),
         (None, Some(ready)) => Finding::in_progress(it, "is not ready yet").detail(ready.message),
         (None, None) => Finding::in_progress(it, "waits for its controller"),
     }

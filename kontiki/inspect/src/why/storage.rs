@@ -128,8 +128,7 @@ pub(super) fn claim(world: &World, claim: &Claim) -> Finding {
     }
     let provisioner = class.map_or("of its class", |class| &class.provisioner);
     if failure.is_empty() && !said(&["Provisioning"]).is_empty() && claim.spec.or_empty().data_source_ref.is_some() {
-        return Finding::in_progress(&it, "is being filled from its data source")
-            .detail(said(&["Provisioning"]));
+        return Finding::in_progress(&it, "is being filled from its data source").detail(said(&["Provisioning"]));
     }
     let is_late = world.age(&claim.metadata.creation_timestamp) >= PROVISIONER_SECONDS
         && events.first().is_none_or(|event| world.age(&event.first_timestamp) >= PROVISIONER_SECONDS);

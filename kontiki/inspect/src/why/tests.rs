@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use clap::ValueEnum as _;
 use kontiki_admin::problems::Topic;
 use serde_json::json;
-use clap::ValueEnum as _;
 
 use super::*;
 use crate::any_kind::{Catalog, Type};

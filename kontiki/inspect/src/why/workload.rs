@@ -180,9 +180,7 @@ pub(super) fn replicas(world: &World, it: &Subject, set: &Set<'_>) -> Finding {
     match causes.is_empty() {
         false if ready >= wanted => Finding::because(it, despite(&message), causes),
         false => Finding::because(it, message, causes),
-        true if ready >= wanted && is_observed(set.metadata, set.observed_generation) => {
-            Finding::healthy(it, message)
-        }
+        true if ready >= wanted && is_observed(set.metadata, set.observed_generation) => Finding::healthy(it, message),
         true => unexplained(it, message, owned.is_some()),
     }
 }
@@ -294,9 +292,7 @@ pub(super) fn cron_job(world: &World, cron_job: &CronJob) -> Finding {
 
     match latest.map(|latest| job(world, latest)) {
         None => Finding::healthy(&it, "has no Job at present"),
-        Some(latest) if latest.is_healthy() => {
-            Finding::healthy(&it, format!("its latest Job {}", latest.message))
-        }
+        Some(latest) if latest.is_healthy() => Finding::healthy(&it, format!("its latest Job {}", latest.message)),
         Some(latest) => Finding::because(&it, "its latest Job has not completed", vec![latest]),
     }
 }

@@ -105,23 +105,21 @@ fn claim(text: &str) -> Result<(String, String), String> {
 impl AuthenticationArgs {
     /// `None` if no flag is given.
     pub(crate) fn options(&self) -> Result<Option<AuthenticationOptions>> {
-        let mut oidc = OidcOptions {
+        let oidc = OidcOptions {
             issuer_url: self.oidc_issuer_url.clone().unwrap_or_default(),
             client_id: self.oidc_client_id.clone().unwrap_or_default(),
-            ..OidcOptions::default()
+            ca_file: self.oidc_ca_file.clone(),
+            username_claim: self.oidc_username_claim.clone(),
+            username_prefix: self.oidc_username_prefix.clone(),
+            groups_claim: self.oidc_groups_claim.clone(),
+            groups_prefix: self.oidc_groups_prefix.clone(),
+            required_claims: self.oidc_required_claim.clone(),
+            signing_algs: self.oidc_signing_algs.clone(),
         };
-        oidc.ca_file.clone_from(&self.oidc_ca_file);
-        oidc.username_claim.clone_from(&self.oidc_username_claim);
-        oidc.username_prefix.clone_from(&self.oidc_username_prefix);
-        oidc.groups_claim.clone_from(&self.oidc_groups_claim);
-        oidc.groups_prefix.clone_from(&self.oidc_groups_prefix);
-        oidc.required_claims.clone_from(&self.oidc_required_claim);
-        oidc.signing_algs.clone_from(&self.oidc_signing_algs);
         let is_given = oidc != OidcOptions::default();
         ensure!(!is_given || !oidc.issuer_url.is_empty(), "the --oidc-* flags need --oidc-issuer-url");
-        let mut options = AuthenticationOptions::default();
-        options.file.clone_from(&self.authentication_config);
-        options.oidc = is_given.then_some(oidc);
+        let options =
+            AuthenticationOptions { file: self.authentication_config.clone(), oidc: is_given.then_some(oidc) };
         Ok((is_given || options.file.is_some()).then_some(options))
     }
 }

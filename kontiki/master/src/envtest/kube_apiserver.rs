@@ -11,7 +11,12 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 use apimachinery::cidr::Cidr;
 use apiserver::{AdmissionOptions, ApiServer, DirectDialer, RuntimeConfig};
-use kontiki_host::{files::{self, PathContext as _}, machine, runtime::block_on, shutdown};
+use kontiki_host::{
+    files::{self, PathContext as _},
+    machine,
+    runtime::block_on,
+    shutdown,
+};
 use kontiki_pki::{
     Authorities, Leaf, Pair,
     keys::Keys,

@@ -1,6 +1,5 @@
 //! One gauge for all kinds of `kontiki.io/v1`, so that one alert covers them. Only an object that reports a failure has a series.
 
-
 use anyhow::Result;
 use apimachinery::stored::StoredObject;
 use apiserver::ApiServer;

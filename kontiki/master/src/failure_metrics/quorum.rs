@@ -2,9 +2,11 @@
 //!
 //! A master that is down leaves the Endpoints of the Service `kubernetes`, and so Prometheus' targets. Only the others can report it.
 
-
 use apiserver::ApiServer;
-use prometheus_client::{encoding::EncodeMetric as _, metrics::{MetricType, gauge::ConstGauge}};
+use prometheus_client::{
+    encoding::EncodeMetric as _,
+    metrics::{MetricType, gauge::ConstGauge},
+};
 use store::Store;
 
 use super::{Gauge, encode_gauge, on_scrape};

@@ -1,6 +1,5 @@
 //! The gauge for the age of the last good rehearsal. One that fails has a series of [`super::not_ready`].
 
-
 use anyhow::Result;
 use apimachinery::stored::StoredObject;
 use apiserver::ApiServer;

@@ -5,13 +5,13 @@ use apimachinery::{
     facts::pod::MIRROR,
     view::{View as _, core::v1::Pod},
 };
+use kontiki_access::objects;
 use kontiki_api::{
     image_reference::Reference,
     image_sharing::{Question, Survey},
 };
 use serde::Deserialize;
 use serde_json::Value;
-use kontiki_access::objects;
 
 #[derive(Deserialize)]
 struct PodList {

@@ -16,6 +16,7 @@ use apimachinery::{
 };
 use controllers::load_balancer::is_withheld;
 use k8s_openapi::api::core::v1::Service;
+use kontiki_pki::records;
 use kube::ResourceExt as _;
 use store::{View, mvccpb::KeyValue};
 
@@ -30,7 +31,7 @@ static WORKLOADS: [(&Kind, &str, &str); 5] = [
 
 /// Fails with the names of such objects, and what to do about each.
 pub(super) fn check(view: &View) -> Result<()> {
-    let rows = |prefix: &str| view.prefix(prefix.as_bytes(), b"", usize::MAX, 0).map(|page| page.kvs);
+    let rows = |prefix: &str| records::rows(view, prefix);
     let mut findings = Vec::new();
     for (kind, prefix, template) in WORKLOADS {
         for row in rows(prefix)? {

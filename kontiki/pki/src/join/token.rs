@@ -18,10 +18,16 @@ use x509_parser::{
     pem::{Pem, parse_x509_pem},
 };
 
-use crate::{keys::Keys, records::{self, TOKENS}, random::random};
+use crate::{
+    keys::Keys,
+    random::random,
+    records::{self, TOKENS},
+};
 
 /// Prefix and version of the format.
 const PREFIX: &str = "kontiki1";
+/// A wrong ID and a wrong secret get the same refusal.
+const UNKNOWN: &str = "the token is not known here: create a new one with `kontiki token create` on a master";
 
 /// The role that a join token grants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
@@ -85,8 +91,7 @@ impl Token {
     /// Checks it against its record, and returns the compare-and-swap that takes `uses` (0 or 1) from it.
     pub fn spend(&self, view: &View, role: Role, uses: u32) -> Result<TxnRequest> {
         let key = format!("{TOKENS}{}", self.id);
-        let unknown = "the token is not known here: create a new one with `kontiki token create` on a master";
-        let row = view.get(key.as_bytes()).context(unknown)?;
+        let row = view.get(key.as_bytes()).context(UNKNOWN)?;
         let mut record: Record = serde_json::from_slice(&row.value).context("the token's record is damaged")?;
         let uses_left = if uses == 0 { 1 } else { record.uses_left };
         self.check(&Record { uses_left, ..record.clone() }, role, apimachinery::clock::since_epoch().as_secs())?;
@@ -101,7 +106,7 @@ impl Token {
     pub fn check(&self, record: &Record, role: Role, now: u64) -> Result<()> {
         // Hashes are compared, so how long it takes tells nothing about the secret.
         let same = hash(self.secret.as_bytes()) == record.secret_hash;
-        ensure!(same, "the token is not known here: create a new one with `kontiki token create` on a master");
+        ensure!(same, UNKNOWN);
         ensure!(record.role == role, "the token is for a {:?}, not for a {role:?}", record.role);
         ensure!(
             now < record.expires,
