@@ -9,12 +9,9 @@
 //! Workers are level-triggered: each wake-up examines the whole pod and sandbox, so a missed event or an agent restart
 //! is harmless. A worker's in-memory state (back-offs, signals sent) can be lost safely.
 
-mod context;
 mod manager;
 mod monotonic_clock;
 pub(crate) mod node_shutdown;
-pub(crate) mod static_pods;
 mod worker;
 
-pub(crate) use context::Context;
 pub(crate) use manager::Manager;

@@ -33,12 +33,12 @@ use crate::devices::{self, Devices};
 use crate::node::eviction::{self, EvictionManager};
 use crate::node::fence::Fences;
 use crate::node::status::{self, Readiness};
-use crate::node::{image_gc, lease, nat};
+use crate::node::{Context, image_gc, lease, nat};
 use crate::pod::admission::Admission;
 use crate::pod::container_logs::{layout, retention};
 use crate::pod::table::PodTable;
-use crate::pod_workers::{Context, Manager, node_shutdown, static_pods};
-use crate::server::stats::{self, Sampler};
+use crate::pod_workers::{Manager, node_shutdown};
+use crate::server::stats::Sampler;
 use crate::server::streaming::Streaming;
 use crate::server::{self, ServeError, Server, image_sharing};
 use crate::volumes::{self, KubeletDir, VolumeManager, Volumes, local_report};
@@ -130,6 +130,7 @@ async fn open(
         volume_manager: volume_manager.map_err(failed(&config.dir))?,
         eviction: Arc::new(eviction),
         admission,
+        cloud: status::Cloud::new(options, config.node_ip),
         fences: Arc::new(Fences::new(&config, &runtime)),
         runtime,
         images: options.images.open(&config, image_sharing::other_nodes(&config)).await?,
@@ -170,27 +171,16 @@ async fn run_until(config: Config, shutdown: CancellationToken) -> Result<(), Ru
     let image_policy = image_gc::Policy::of(&options.images).map_err(|error| invalid_option(error.to_string()))?;
     let (recorder, writer) = EventRecorder::new("kubelet", &config.node_name);
     let (own_sender, own) = watch::channel(None);
-    let context = Arc::new(open(config.clone(), recorder, own.clone()).await?);
+    let context = Arc::new(open(config.clone(), recorder, own).await?);
     let mut tasks = Tasks::default();
     let stop = tasks.stop_token();
     follow_addresses(&mut tasks, &context);
-    follow_static_pods(&mut tasks, &context);
+    tasks.spawn_until_stop("static pods", context.static_pods.clone().run(context.clone()));
     // Pods of the last agent ask already, whether or not a master answers.
     let names = networking::serve_names(&mut tasks, &context).await.map_err(RunError::Names)?;
-    let node = status::Inputs {
-        config: config.clone(),
-        contact: context.contact.clone(),
-        cloud: status::Cloud::new(options, config.node_ip),
-        devices: context.devices.clone(),
-        eviction: context.eviction.clone(),
-        images: context.images.clone(),
-        network: context.network.clone(),
-        recorder: context.recorder.clone(),
-        runtime: context.runtime.clone(),
-    };
     let registered = CancellationToken::new();
     tasks.spawn_until_stop("contact", context.contact.clone().follow(options.service.masters_down.clone()));
-    tasks.spawn_until_stop("lease", register_and_renew(node.clone(), context.clone(), registered.clone()));
+    tasks.spawn_until_stop("lease", register_and_renew(context.clone(), registered.clone()));
     if shutdown.run_until_cancelled(wait_for_a_job(&context, &registered)).await.is_none() {
         stop_pods_at_machine_shutdown(&context).await;
         return Ok(());
@@ -200,7 +190,7 @@ async fn run_until(config: Config, shutdown: CancellationToken) -> Result<(), Ru
     tasks.spawn_until_stop("unreadable", client::decode::record_events(context.recorder.clone()));
     tasks.spawn_until_stop("checkpoint", context.checkpoint.clone().keep());
     tasks.spawn_until_stop("pod health", pod_health::run(context.clone()));
-    let status = status::run(node, own, readiness.subscribe(), stop.clone());
+    let status = status::run(context.clone(), readiness.subscribe());
     tasks.spawn_until_stop("status", registered.cancelled_owned().then(|()| status));
     tasks.spawn("self-tests", self_tests::run(context.clone(), readiness.clone(), stop.clone()));
     let (deadlines, other_plugins) = (context.fences.deadlines(), context.devices.clone().handler());
@@ -237,70 +227,38 @@ fn follow_addresses(tasks: &mut Tasks, context: &Context) {
     }
 }
 
-fn follow_static_pods(tasks: &mut Tasks, context: &Context) {
-    let inputs = static_pods::Inputs {
-        config: context.config.clone(),
-        contact: context.contact.clone(),
-        checkpoint: context.checkpoint.clone(),
-        table: context.table.clone(),
-        recorder: context.recorder.clone(),
-    };
-    tasks.spawn_until_stop("static pods", context.static_pods.clone().run(inputs));
-}
-
 /// Starts what measures the node's resources and keeps them from running out.
 fn start_housekeeping(
     tasks: &mut Tasks,
-    context: &Context,
+    context: &Arc<Context>,
     log_limits: retention::Limits,
     image_policy: image_gc::Policy,
 ) -> Arc<Sampler> {
-    let Context { config, runtime, table, recorder, amounts, .. } = context;
-    let images = image_gc::Inputs {
-        config: config.clone(),
-        runtime: runtime.clone(),
-        images: context.images.clone(),
-        table: table.clone(),
-        checkpoint: context.checkpoint.clone(),
-    };
-    tasks.spawn("image gc", image_gc::run(images.clone(), image_policy, tasks.stop_token()));
-    tasks.spawn_until_stop("image prune", image_gc::prune::serve(images.clone()));
+    let Context { config, runtime, table, recorder, amounts, .. } = &**context;
+    tasks.spawn("image gc", image_gc::run(context.clone(), image_policy, tasks.stop_token()));
+    tasks.spawn_until_stop("image prune", image_gc::prune::serve(context.clone()));
     let logs = retention::Inputs {
         limits: log_limits,
         config: config.clone(),
         runtime: runtime.clone(),
         table: table.clone(),
     };
-    tasks.spawn_until_stop("logs", retention::run(logs.clone()));
-    let eviction = eviction::Inputs {
-        manager: context.eviction.clone(),
-        node: context.node.clone(),
-        config: config.clone(),
-        amounts: *amounts,
-        runtime: runtime.clone(),
-        table: table.clone(),
-        recorder: recorder.clone(),
-        images,
-        logs,
-    };
-    tasks.spawn("eviction", eviction::run(eviction, tasks.stop_token()));
+    tasks.spawn_until_stop("logs", retention::run(logs));
+    tasks.spawn_until_stop("eviction", eviction::run(context.clone()));
+
     let kept_free = amounts.storage.abs_diff(context.eviction.allocatable(amounts).storage);
     tasks.spawn_until_stop("trash", crate::volumes::trash::run(config.dir.clone(), kept_free));
     let local_storage = local_report::Inputs {
         config: config.clone(),
-        node: context.node.clone(),
+        own: context.node.clone(),
         kept_free,
         recorder: recorder.clone(),
-        pods: (context.volume_manager.clone(), runtime.clone(), table.clone()),
-    };
-    tasks.spawn_until_stop("local storage", local_report::run(local_storage));
-    let sampler = Sampler::new(stats::Inputs {
-        config: config.clone(),
-        amounts: *amounts,
+        manager: context.volume_manager.clone(),
         runtime: runtime.clone(),
         table: table.clone(),
-        volumes: context.volume_manager.usage(),
-    });
+    };
+    tasks.spawn_until_stop("local storage", local_report::run(local_storage));
+    let sampler = Sampler::new(context.clone());
     tasks.spawn_until_stop("stats", sampler.clone().run());
     sampler
 }
@@ -385,10 +343,10 @@ async fn wait_for_a_job(context: &Context, registered: &CancellationToken) {
 }
 
 /// Runs until it is dropped.
-async fn register_and_renew(node: status::Inputs, context: Arc<Context>, registered: CancellationToken) {
-    status::register(&node).await;
+async fn register_and_renew(context: Arc<Context>, registered: CancellationToken) {
+    status::register(&context).await;
     registered.cancel();
-    tokio::join!(lease::run(&node, &context.fences), context.fences.extend(&node.runtime));
+    tokio::join!(lease::run(&context), context.fences.extend(&context.runtime));
 }
 
 /// Runs the pods until `shutdown` or `stop`, and terminates them if the machine is shutting down.

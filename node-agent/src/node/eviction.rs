@@ -15,13 +15,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::time::Duration;
 
-use client::EventRecorder;
 use client::matching::is_tolerated;
-use k8s_openapi::api::core::v1::{Node, Pod, Taint};
-use node_agent_runtime::runtime::{QosClass, Resources, Runtime};
+use k8s_openapi::api::core::v1::{Pod, Taint};
+use node_agent_runtime::runtime::{QosClass, Resources};
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 use linux::capacity::{self, Amounts};
 use pressure::{Monitor, Signal};
@@ -33,11 +31,9 @@ pub(crate) use usage::{PodDiskUsage, pod_disk_usage};
 
 use crate::base::config::Config;
 use crate::base::options::EvictionOptions;
-use crate::node::image_gc;
+use crate::node::Context;
 use crate::pod::Rejection;
-use crate::pod::container_logs::retention;
 use crate::pod::resources::qos_class;
-use crate::pod::table::PodTable;
 use crate::volumes::trash;
 
 /// How often resources and storage limits are checked.
@@ -57,19 +53,6 @@ pub(crate) struct EvictionManager {
     lent: AtomicI64,
     /// The part that they may request. It falls first.
     offered: AtomicI64,
-}
-
-/// What evictions are decided on, and what can be reclaimed without one.
-pub(crate) struct Inputs {
-    pub(crate) manager: Arc<EvictionManager>,
-    pub(crate) config: Arc<Config>,
-    pub(crate) amounts: Amounts,
-    pub(crate) node: watch::Receiver<Option<Node>>,
-    pub(crate) runtime: Runtime,
-    pub(crate) table: PodTable,
-    pub(crate) recorder: EventRecorder,
-    pub(crate) images: image_gc::Inputs,
-    pub(crate) logs: retention::Inputs,
 }
 
 /// What pods may request in all.
@@ -181,29 +164,28 @@ fn tolerates_memory_pressure(pod: &Pod) -> bool {
     pod.spec.as_ref().is_some_and(|spec| is_tolerated(spec, &taint))
 }
 
-/// Watches the node until `stop`.
-pub(crate) async fn run(inputs: Inputs, stop: CancellationToken) {
+/// Watches the node until it is dropped.
+pub(crate) async fn run(context: Arc<Context>) {
     tokio::select! {
-        () = master_memory::run(&inputs) => {}
-        () = node_pressure::run(&inputs) => {}
-        () = ballast::keep(&inputs) => {}
-        () = storage_limits::run(&inputs) => {}
-        () = stop.cancelled() => {}
+        () = master_memory::run(&context) => {}
+        () = node_pressure::run(&context) => {}
+        () = ballast::keep(&context) => {}
+        () = storage_limits::run(&context) => {}
     }
 }
 
 /// Enforces the reservations on the parent cgroup of all pods.
-async fn limit_pods(inputs: &Inputs) {
-    let (amounts, reserved) = (&inputs.amounts, inputs.manager.settings.reserved);
+async fn limit_pods(context: &Context) {
+    let (amounts, reserved) = (&context.amounts, context.eviction.settings.reserved);
     let rest = |capacity: i64, reserved: i64| u64::try_from(capacity - reserved).ok().filter(|_| reserved > 0);
     let resources = Resources {
-        memory_limit: rest(amounts.memory, inputs.manager.reserved_memory()),
+        memory_limit: rest(amounts.memory, context.eviction.reserved_memory()),
         pids_limit: rest(amounts.processes_max, reserved.pids),
-        cpu_request: u64::try_from(inputs.manager.allocatable(amounts).milli_cpu).ok(),
+        cpu_request: u64::try_from(context.eviction.allocatable(amounts).milli_cpu).ok(),
         ..Resources::default()
     };
     // While pods use more memory than a new limit allows, evictions make room for it.
-    while let Err(error) = inputs.runtime.limit_pods(&resources).await {
+    while let Err(error) = context.runtime.limit_pods(&resources).await {
         tracing::warn!(%error, "cannot enforce the reserved resources");
         tokio::time::sleep(INTERVAL).await;
     }

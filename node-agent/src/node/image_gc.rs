@@ -11,15 +11,12 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::image_reference::Reference;
 use linux::capacity::{self, Amounts};
+use node_agent_runtime::image::Error;
 use node_agent_runtime::image::volumes::mounted_images;
-use node_agent_runtime::image::{Error, Images};
-use node_agent_runtime::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 
-use crate::base::checkpoint::Checkpoint;
-use crate::base::config::Config;
+use super::Context;
 use crate::base::options::ImageOptions;
-use crate::pod::table::PodTable;
 use crate::volumes::trash;
 
 const INTERVAL: Duration = Duration::from_secs(60);
@@ -27,16 +24,6 @@ const INTERVAL: Duration = Duration::from_secs(60);
 const THRESHOLD_DISTANCE: u8 = 5;
 /// On a nearly full disk, an unfinished image stays for this long, which outlasts the back-off of a pod that waits for it.
 const UNFINISHED_WHEN_SHORT: Duration = Duration::from_secs(600);
-
-/// The images, and what says which of them are in use.
-#[derive(Clone)]
-pub(crate) struct Inputs {
-    pub(crate) config: Arc<Config>,
-    pub(crate) runtime: Runtime,
-    pub(crate) images: Images,
-    pub(crate) table: PodTable,
-    pub(crate) checkpoint: Checkpoint,
-}
 
 /// When images are collected, and how many. The thresholds are percentages of the disk in use.
 #[derive(Clone, Copy, Debug)]
@@ -66,39 +53,39 @@ impl Policy {
 }
 
 /// Looks at the disk once a minute until `shutdown`.
-pub(crate) async fn run(inputs: Inputs, policy: Policy, shutdown: CancellationToken) {
+pub(crate) async fn run(context: Arc<Context>, policy: Policy, shutdown: CancellationToken) {
     loop {
         tokio::select! {
             () = tokio::time::sleep(INTERVAL) => {}
             () = shutdown.cancelled() => return,
         }
-        if let Err(error) = inputs.images.collect_replaced(&in_use(&inputs)).await {
+        if let Err(error) = context.images.collect_replaced(&in_use(&context)).await {
             tracing::warn!(%error, "cannot remove replaced images");
         }
-        if is_above(&amounts(&inputs.config.dir), policy.high) {
-            report(collect_oldest(&inputs, policy).await);
+        if is_above(&amounts(&context.config.dir), policy.high) {
+            report(collect_oldest(&context, policy).await);
         }
     }
 }
 
 /// Removes the images that no pod uses, and all unfinished ones that are not being pulled: they go before any pod does.
-pub(crate) async fn reclaim(inputs: &Inputs) {
-    report(collect_all(inputs).await);
+pub(crate) async fn reclaim(context: &Context) {
+    report(collect_all(context).await);
 }
 
-async fn collect_all(inputs: &Inputs) -> Result<u64, Error> {
-    let needed = needed(inputs).await;
-    let discarded = inputs.images.discard_unfinished(Duration::ZERO).await;
-    let collected = inputs.images.collect(&needed).await;
+async fn collect_all(context: &Context) -> Result<u64, Error> {
+    let needed = needed(context).await;
+    let discarded = context.images.discard_unfinished(Duration::ZERO).await;
+    let collected = context.images.collect(&needed).await;
     Ok(discarded? + collected?)
 }
 
-async fn collect_oldest(inputs: &Inputs, policy: Policy) -> Result<u64, Error> {
-    let dir = inputs.config.dir.clone();
+async fn collect_oldest(context: &Context, policy: Policy) -> Result<u64, Error> {
+    let dir = context.config.dir.clone();
     let is_enough = move || !is_above(&amounts(&dir), policy.low);
 
-    let discarded = inputs.images.discard_unfinished(UNFINISHED_WHEN_SHORT).await;
-    let collected = inputs.images.collect_oldest(&needed(inputs).await, policy.min_age, is_enough).await;
+    let discarded = context.images.discard_unfinished(UNFINISHED_WHEN_SHORT).await;
+    let collected = context.images.collect_oldest(&needed(context).await, policy.min_age, is_enough).await;
     Ok(discarded? + collected?)
 }
 
@@ -111,10 +98,10 @@ fn report(freed: Result<u64, Error>) {
 }
 
 /// The images in use, and those that pods will start with. Right after a boot only the checkpoint knows the pods, and may lack their statuses.
-async fn needed(inputs: &Inputs) -> HashSet<String> {
-    let recalled = inputs.checkpoint.pods().await;
-    let entries = inputs.table.all();
-    let unknown = recalled.iter().filter(|pod| inputs.table.by_uid(crate::pod::uid(pod)).is_none());
+async fn needed(context: &Context) -> HashSet<String> {
+    let recalled = context.checkpoint.pods().await;
+    let entries = context.table.all();
+    let unknown = recalled.iter().filter(|pod| context.table.by_uid(crate::pod::uid(pod)).is_none());
     let unfinished = entries.iter().filter(|entry| !entry.is_finished()).map(|entry| -> &Pod { &entry.pod });
     let pods = Vec::from_iter(unknown.chain(unfinished));
 
@@ -123,21 +110,21 @@ async fn needed(inputs: &Inputs) -> HashSet<String> {
     let references = containers.filter_map(|container| Reference::parse(container.image.as_deref()?).ok());
     let names: HashSet<String> = references.map(|reference| reference.to_string()).collect();
 
-    let mut ids = in_use(inputs);
+    let mut ids = in_use(context);
     ids.extend(pods.into_iter().flat_map(images_of));
-    ids.extend(inputs.images.list().iter().filter(|it| names.contains(&it.reference)).map(|it| it.id.clone()));
+    ids.extend(context.images.list().iter().filter(|it| names.contains(&it.reference)).map(|it| it.id.clone()));
     ids
 }
 
 /// The images of containers and of volumes.
-fn in_use(inputs: &Inputs) -> HashSet<String> {
+fn in_use(context: &Context) -> HashSet<String> {
     let mut ids = HashSet::new();
-    for sandbox in inputs.runtime.pods() {
-        ids.extend(mounted_images(&inputs.config.pod_dir(&sandbox.spec.uid)));
+    for sandbox in context.runtime.pods() {
+        ids.extend(mounted_images(&context.config.pod_dir(&sandbox.spec.uid)));
         ids.extend(sandbox.containers.into_iter().map(|record| record.image_id));
     }
     // A pod that waits for a master after a reboot has no sandbox.
-    for entry in inputs.table.all().iter().filter(|entry| !entry.is_finished()) {
+    for entry in context.table.all().iter().filter(|entry| !entry.is_finished()) {
         ids.extend(images_of(&entry.pod));
     }
     ids

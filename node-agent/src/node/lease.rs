@@ -22,8 +22,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::base::api_errors::ErrorLog;
-use crate::node::fence::Fences;
-use crate::node::status::{self, Inputs};
+use crate::node::{Context, status};
 
 /// After a failed renewal the next try comes soon: the duration covers three of the usual intervals only.
 const RETRY: Duration = Duration::from_millis(500);
@@ -57,7 +56,7 @@ impl Presence {
 }
 
 /// Renews the Lease until it is dropped, and registers the node again if that was deleted.
-pub(crate) async fn run(node: &Inputs, fences: &Fences) {
+pub(crate) async fn run(node: &Context) {
     let config = &node.config;
     let leases: Api<Lease> = Api::namespaced(config.client.clone(), NAMESPACE);
     let mut errors = ErrorLog::with_refusals("renew the node's lease");
@@ -65,17 +64,17 @@ pub(crate) async fn run(node: &Inputs, fences: &Fences) {
     let mut presence = Presence::default();
     loop {
         let observed = observations.borrow().clone();
-        let lease = renewal(node, fences, presence.report(observed.clone()));
+        let lease = renewal(node, presence.report(observed.clone()));
 
         // From before the request: the control plane counts from when it arrives, however late the response is.
-        let deadline = Deadline::after(fences.timeout());
+        let deadline = Deadline::after(node.fences.timeout());
         // A renewal that hangs must not use up the time of the next ones.
         let renewed = tokio::time::timeout(config.lease_renewal, renew(node, &leases, lease)).await;
         let renewed = renewed.unwrap_or_else(|elapsed| Err(kube::Error::Service(elapsed.into())));
         node.contact.observe(&renewed);
         match renewed {
             Ok(()) => {
-                fences.renewed(deadline);
+                node.fences.renewed(deadline);
                 errors.succeeded();
                 presence.renewed();
                 tokio::select! {
@@ -94,7 +93,7 @@ pub(crate) async fn run(node: &Inputs, fences: &Fences) {
     }
 }
 
-async fn renew(node: &Inputs, leases: &Api<Lease>, mut lease: Value) -> Result<(), kube::Error> {
+async fn renew(node: &Context, leases: &Api<Lease>, mut lease: Value) -> Result<(), kube::Error> {
     let name = &node.config.node_name;
     let request = Request::patch(format!("{}/{name}?{QUERY}", leases.resource_url()))
         .header(header::CONTENT_TYPE, "application/merge-patch+json")
@@ -119,10 +118,10 @@ async fn renew(node: &Inputs, leases: &Api<Lease>, mut lease: Value) -> Result<(
 }
 
 /// The annotation repeats `renewTime`, so it lapses when anybody else renews the Lease.
-fn renewal(node: &Inputs, fences: &Fences, observed: Observations) -> Value {
+fn renewal(node: &Context, observed: Observations) -> Value {
     let config = &node.config;
     let now = clock::now().strftime("%Y-%m-%dT%H:%M:%S.%6fZ").to_string();
-    let enforced = if fences.is_trustworthy(&node.runtime) { now.as_str() } else { "" };
+    let enforced = if node.fences.is_trustworthy(&node.runtime) { now.as_str() } else { "" };
     json!({
         "metadata": {
             "annotations": {

@@ -21,21 +21,15 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Api;
 use kube::api::{Patch, PatchParams, PostParams};
 use linux::capacity::{self, huge_pages};
-use node_agent_network::network::PodNetwork;
 use node_agent_network::network::monitor::{self, Health};
-use node_agent_runtime::image::Images;
-use node_agent_runtime::runtime::Runtime;
 use serde_json::{Map, Value, json};
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
 
 use crate::base::api_errors::ErrorLog;
 use crate::base::config::Config;
-use crate::base::contact::Contact;
 use crate::base::runtime_handlers::{self, Handler};
-use crate::devices::Devices;
-use crate::node::eviction::{EvictionManager, Pressure, Pressures};
-use crate::node::health;
+use crate::node::eviction::{Pressure, Pressures};
+use crate::node::{Context, health};
 use crate::pod::status::seconds;
 pub(crate) use cloud::Cloud;
 
@@ -48,20 +42,6 @@ const RETRY: Duration = Duration::from_secs(1);
 const START: Duration = Duration::from_secs(30);
 /// The attach controller serves only nodes with this annotation.
 const ATTACHED_BY_CONTROLLER: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
-
-/// What the Node object is made from.
-#[derive(Clone)]
-pub(crate) struct Inputs {
-    pub(crate) config: Arc<Config>,
-    pub(crate) contact: Contact,
-    pub(crate) cloud: Cloud,
-    pub(crate) devices: Arc<Devices>,
-    pub(crate) eviction: Arc<EvictionManager>,
-    pub(crate) images: Images,
-    pub(crate) network: Arc<PodNetwork>,
-    pub(crate) recorder: client::EventRecorder,
-    pub(crate) runtime: Runtime,
-}
 
 /// What keeps a part of the agent from working.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -87,11 +67,11 @@ pub(crate) struct Readiness {
 }
 
 /// Creates the Node object, or brings labels of an existing one up to date. Tries until it works.
-pub(crate) async fn register(inputs: &Inputs) {
+pub(crate) async fn register(context: &Context) {
     let mut errors = ErrorLog::with_refusals("register the node");
     loop {
-        let result = try_register(inputs).await;
-        inputs.contact.observe(&result);
+        let result = try_register(context).await;
+        context.contact.observe(&result);
         match result {
             Ok(_) => return errors.succeeded(),
             Err(error) => errors.failed(&error),
@@ -101,8 +81,8 @@ pub(crate) async fn register(inputs: &Inputs) {
 }
 
 /// One try of [`register`]; returns the Node's uid.
-pub(crate) async fn try_register(inputs: &Inputs) -> Result<String, kube::Error> {
-    let config = &inputs.config;
+pub(crate) async fn try_register(context: &Context) -> Result<String, kube::Error> {
+    let config = &context.config;
     let nodes: Api<Node> = Api::all(config.client.clone());
     let labels = labels(config);
     let annotations = json!({ ATTACHED_BY_CONTROLLER: "true" });
@@ -112,9 +92,9 @@ pub(crate) async fn try_register(inputs: &Inputs) -> Result<String, kube::Error>
             let metadata = json!({ "name": config.node_name, "labels": labels, "annotations": annotations });
             let object = json!({ "metadata": metadata, "spec": { "taints": taints } });
             let mut node: Node = client::decoders::from_value(&object).map_err(kube::Error::SerdeError)?;
-            inputs.cloud.prepare(&mut node);
+            context.cloud.prepare(&mut node);
             node.status =
-                Some(status(inputs, &NodeStatus::default(), &Readiness::starting(), apimachinery::clock::now()));
+                Some(status(context, &NodeStatus::default(), &Readiness::starting(), apimachinery::clock::now()));
             let node = nodes.create(&PostParams::default(), &node).await?;
             tracing::info!(name = config.node_name, "registered the node");
             node
@@ -124,7 +104,7 @@ pub(crate) async fn try_register(inputs: &Inputs) -> Result<String, kube::Error>
             for taint in taints.iter().filter(|taint| set.iter().all(|other| other.key != taint.key)) {
                 tracing::warn!(key = taint.key, "the node is registered already: add this taint with `kubectl taint`");
             }
-            inputs.cloud.apply_to(&nodes, &node, &inputs.recorder).await;
+            context.cloud.apply_to(&nodes, &node, &context.recorder).await;
             let present = node.metadata.labels.clone().unwrap_or_default();
             let is_current = labels.iter().all(|(key, value)| present.get(key).map(String::as_str) == value.as_str());
             let is_annotated =
@@ -180,29 +160,23 @@ fn labels(config: &Config) -> Map<String, Value> {
     labels
 }
 
-/// Keeps the status true until `shutdown`. `own` is the node as the watch brings it: when someone else has written into
-/// it, a node that was taken for dead for example, the truth follows at once.
-pub(crate) async fn run(
-    inputs: Inputs,
-    mut own: watch::Receiver<Option<Node>>,
-    mut readiness: watch::Receiver<Readiness>,
-    shutdown: CancellationToken,
-) {
-    let config = &inputs.config;
+/// Keeps the status true until it is dropped. When someone else has written into the Node,
+/// for example because it was taken for dead, the truth follows at once.
+pub(crate) async fn run(context: Arc<Context>, mut readiness: watch::Receiver<Readiness>) {
+    let config = &context.config;
     let nodes: Api<Node> = Api::all(config.client.clone());
-    tokio::select! {
-        () = known(&mut readiness) => {}
-        () = shutdown.cancelled() => return,
-    }
-    let mut pressures = inputs.eviction.subscribe();
-    let mut devices = inputs.devices.subscribe();
-    let mut network = inputs.network.health();
-    let mut addresses = inputs.network.watch_node_addresses();
+    known(&mut readiness).await;
+
+    let mut own = context.node.clone();
+    let mut pressures = context.eviction.subscribe();
+    let mut devices = context.devices.subscribe();
+    let mut network = context.network.health();
+    let mut addresses = context.network.watch_node_addresses();
     let mut errors = ErrorLog::new("report the node's status");
     loop {
         let ready = readiness.borrow_and_update().clone();
         let known = own.borrow_and_update().clone();
-        let pause = match report(&inputs, &nodes, known, &ready).await {
+        let pause = match report(&context, &nodes, known, &ready).await {
             Ok(()) => {
                 errors.succeeded();
                 INTERVAL
@@ -220,18 +194,17 @@ pub(crate) async fn run(
             Ok(()) = devices.changed() => {}
             Ok(()) = network.changed() => {}
             Ok(()) = addresses.changed() => {}
-            () = shutdown.cancelled() => return,
         }
     }
 }
 
 async fn report(
-    inputs: &Inputs,
+    context: &Context,
     nodes: &Api<Node>,
     known: Option<Node>,
     readiness: &Readiness,
 ) -> Result<(), kube::Error> {
-    let config = &inputs.config;
+    let config = &context.config;
     let known = match known {
         Some(node) => Some(node),
         None => nodes.get_opt(&config.node_name).await?,
@@ -240,21 +213,21 @@ async fn report(
         Some(node) => (node.metadata, node.status.unwrap_or_default()),
         // Someone has deleted the object of a living node: it comes back.
         None => {
-            try_register(inputs).await?;
+            try_register(context).await?;
             return Ok(());
         }
     };
-    if !inputs.network.is_built_in() {
+    if !context.network.is_built_in() {
         plugins::hide_foreign_condition(&mut old);
     }
-    let mut new = status(inputs, &old, readiness, apimachinery::clock::now());
-    let store = inputs.images.clone();
+    let mut new = status(context, &old, readiness, apimachinery::clock::now());
+    let store = context.images.clone();
     if let Ok(listed) = tokio::task::spawn_blocking(move || images::largest(&store.list())).await {
         // The API omits an empty list, which is sent only to clear another.
         new.images = Some(listed).filter(|listed| !listed.is_empty() || old.images.is_some());
     }
     let mut annotated = None;
-    if inputs.cloud.owns_addresses(&metadata, &old) {
+    if context.cloud.owns_addresses(&metadata, &old) {
         new.addresses.clone_from(&old.addresses);
     } else {
         annotated = external_address::set(
@@ -262,7 +235,7 @@ async fn report(
             &metadata,
             config.options.service.external_address,
         );
-        inputs.cloud.annotate(&metadata, &mut annotated);
+        context.cloud.annotate(&metadata, &mut annotated);
     }
     // A strategic patch merges addresses by their type, and a dual-stack node has two of one type.
     let addresses = std::mem::replace(&mut new.addresses, old.addresses.clone());
@@ -277,7 +250,7 @@ async fn report(
     }
     match sent {
         // It was deleted, and the watch has not said so yet.
-        Err(kube::Error::Api(status)) if status.code == 404 => try_register(inputs).await.map(drop),
+        Err(kube::Error::Api(status)) if status.code == 404 => try_register(context).await.map(drop),
         result => result,
     }
 }
@@ -315,10 +288,10 @@ fn patch(old: &NodeStatus, new: &NodeStatus) -> Option<Value> {
 }
 
 /// The default handler, which has no name, and those that a RuntimeClass can name.
-fn handlers(inputs: &Inputs) -> Vec<Value> {
-    let user_namespaces = inputs.runtime.supports_user_namespaces();
+fn handlers(context: &Context) -> Vec<Value> {
+    let user_namespaces = context.runtime.supports_user_namespaces();
     let all = std::iter::once((String::new(), Handler::BuiltIn))
-        .chain(runtime_handlers::all(&inputs.config.options.security.oci_runtime));
+        .chain(runtime_handlers::all(&context.config.options.security.oci_runtime));
     let entry = |(name, handler): (String, Handler)| {
         let user_namespaces = user_namespaces && !matches!(handler, Handler::Oci(_));
         json!({ "name": name, "features": { "recursiveReadOnlyMounts": true, "userNamespaces": user_namespaces } })
@@ -326,10 +299,10 @@ fn handlers(inputs: &Inputs) -> Vec<Value> {
     all.map(entry).collect()
 }
 
-fn status(inputs: &Inputs, old: &NodeStatus, readiness: &Readiness, now: Timestamp) -> NodeStatus {
-    let config = &inputs.config;
+fn status(context: &Context, old: &NodeStatus, readiness: &Readiness, now: Timestamp) -> NodeStatus {
+    let config = &context.config;
     let amounts = capacity::of_node(&config.dir, &config.cgroup_root);
-    let allocatable = inputs.eviction.allocatable(&amounts);
+    let allocatable = context.eviction.allocatable(&amounts);
     // In canonical form, as the API returns them: otherwise they would always seem to have changed.
     let kibibytes = |bytes: i64| apimachinery::quantity::Quantity::from_bytes(bytes / 1024 * 1024).to_string();
     let pools = huge_pages();
@@ -346,7 +319,8 @@ fn status(inputs: &Inputs, old: &NodeStatus, readiness: &Readiness, now: Timesta
         }
         all
     };
-    let internal = inputs.network.node_addresses().into_iter().map(|ip| json!({ "type": "InternalIP", "address": ip }));
+    let internal =
+        context.network.node_addresses().into_iter().map(|ip| json!({ "type": "InternalIP", "address": ip }));
     let addresses: Vec<Value> = internal.chain([json!({ "type": "Hostname", "address": config.node_name })]).collect();
     let said = json!({
         "addresses": addresses,
@@ -355,19 +329,19 @@ fn status(inputs: &Inputs, old: &NodeStatus, readiness: &Readiness, now: Timesta
         "daemonEndpoints": { "kubeletEndpoint": { "Port": config.listen.port() } },
         "features": { "supplementalGroupsPolicy": true },
         "nodeInfo": system::info(),
-        "runtimeHandlers": handlers(inputs),
+        "runtimeHandlers": handlers(context),
     });
     let mut status: NodeStatus = client::decoders::from_value(&said).unwrap_or_default();
     keep_extended_resources(old, &mut status);
-    inputs.devices.report(old, &mut status);
+    context.devices.report(old, &mut status);
     // Addresses of other types belong to whoever added them.
     let foreign = old.addresses.iter().flatten().filter(|it| !matches!(it.type_.as_str(), "InternalIP" | "Hostname"));
     status.addresses.get_or_insert_default().extend(foreign.cloned());
     status.images = old.images.clone();
-    let pressures = inputs.eviction.pressures();
+    let pressures = context.eviction.pressures();
     let mut conditions = conditions(old.conditions.as_deref().unwrap_or_default(), &pressures, readiness, now);
-    set_network_health(&mut conditions, &inputs.network.health().borrow(), now);
-    if !inputs.network.is_built_in() {
+    set_network_health(&mut conditions, &context.network.health().borrow(), now);
+    if !context.network.is_built_in() {
         plugins::leave_condition(old, &mut conditions);
     }
     status.conditions = Some(conditions);

@@ -18,8 +18,8 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
-use super::context::Context;
 use super::worker::{self, Desired};
+use crate::node::Context;
 use crate::pod::is_static;
 use crate::pod::resize::Sizes;
 use crate::pod::table::Eviction;

@@ -14,7 +14,7 @@ use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::context::Context;
+use crate::node::Context;
 use crate::pod::api::PodApi;
 use crate::pod::events::PodEvents;
 use crate::pod::lifecycle::{self, GRACE_MIN, Place};

@@ -29,8 +29,8 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::context::Context;
 use super::monotonic_clock::MonotonicClock;
+use crate::node::Context;
 use crate::pod::events::PodEvents;
 use crate::pod::plan::{self, Action, View};
 use crate::pod::probes::{self, Kind, News, Probes, Programs};

@@ -25,7 +25,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::CHANGES_MAX;
 use super::tasks::Tasks;
-use crate::pod_workers::Context;
+use crate::node::Context;
 
 /// A master keeps its connections for so many pauses. They are counted, so that a stall of this agent is not held against it.
 const PAUSES: u32 = 8;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use client::HttpSource;
 use client::built_in::{Component, Disabled};
 use client::changes::{Change, follow};
-use client::event_recorder::{Event, node_reference};
+use client::event_recorder::{Event, Severity, node_reference};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use node_agent_network::load_balancer::{self, Balancers};
 use node_agent_network::network::{monitor, node_routes, service_routes, wireguard};
@@ -18,10 +18,10 @@ use tokio_util::sync::CancellationToken;
 use super::CHANGES_MAX;
 use super::tasks::Tasks;
 use crate::base::contact::Contact;
+use crate::node::Context;
 use crate::node::fence::Fences;
 use crate::node::status::{Obstacle, Readiness};
 use crate::pod::table::PodTable;
-use crate::pod_workers::Context;
 
 /// The components that every master and agent must disable, or none.
 const AGREED: [Component; 4] =
@@ -114,11 +114,7 @@ fn start_plugins(tasks: &mut Tasks, context: &Context, readiness: Arc<watch::Sen
         let message = "Without the built-in pod network, NetworkPolicies hold only if a CNI plugin enforces them. \
                        Add --disable=network-policy to end this warning";
         tracing::warn!("{message}");
-        recorder.record(Event::warning(
-            node_reference(&config.node_name),
-            "NetworkPolicyNotEnforced",
-            message.to_owned(),
-        ));
+        context.record(Severity::Warning, "NetworkPolicyNotEnforced", message.to_owned());
     }
 }
 

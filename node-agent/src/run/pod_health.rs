@@ -10,8 +10,8 @@ use node_agent_network::pod_health::{PodId, ReadinessOverrides};
 use node_agent_runtime::runtime::SandboxState;
 use tokio::time::Instant;
 
+use crate::node::Context;
 use crate::pod::table::Entry;
-use crate::pod_workers::Context;
 
 /// How often it is checked whether an outage is over.
 const RECHECK: Duration = Duration::from_secs(1);

@@ -4,16 +4,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use client::event_recorder::{Event, Severity, node_reference};
+use client::event_recorder::Severity;
 use futures_util::FutureExt as _;
 use node_agent_runtime::runtime::SandboxState;
 use node_agent_runtime::self_test;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::node::Context;
 use crate::node::health::{self, Subject, Writes};
 use crate::node::status::{Obstacle, Readiness};
-use crate::pod_workers::Context;
 
 /// How long a stopping agent lets a test finish. The next agent removes what an interrupted one leaves.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -73,8 +73,7 @@ impl Subject for Node {
             None => (Severity::Normal, "PodStartRecovered", "The node can start pods again".to_owned()),
         };
         tracing::warn!("{message}");
-        let about = node_reference(&self.context.config.node_name);
-        self.context.recorder.record(Event { about, severity, reason: reason.to_owned(), message });
+        self.context.record(severity, reason, message);
         self.readiness.send_modify(|readiness| readiness.fault = fault);
     }
 }

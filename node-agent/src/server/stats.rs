@@ -18,17 +18,14 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
-use node_agent_runtime::runtime::Runtime;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::base::config::Config;
+use crate::node::Context;
 use crate::node::eviction::{self, PodDiskUsage};
 use crate::pod;
-use crate::pod::table::PodTable;
-use crate::volumes::VolumeUsage;
-use linux::capacity::{self, Amounts};
+use linux::capacity;
 use rates::Rates;
 use sample::Sample;
 
@@ -42,18 +39,9 @@ const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// The latest disk usage by pod UID.
 type Disks = BTreeMap<String, PodDiskUsage>;
 
-/// What is measured.
-pub(crate) struct Inputs {
-    pub(crate) config: Arc<Config>,
-    pub(crate) amounts: Amounts,
-    pub(crate) runtime: Runtime,
-    pub(crate) table: PodTable,
-    pub(crate) volumes: VolumeUsage,
-}
-
 /// See the module's documentation.
 pub(crate) struct Sampler {
-    inputs: Arc<Inputs>,
+    context: Arc<Context>,
     /// Held while a sample is taken, so that concurrent requests share it.
     latest: tokio::sync::Mutex<Option<(Instant, Arc<Sample>)>>,
     rates: Mutex<Rates>,
@@ -62,9 +50,9 @@ pub(crate) struct Sampler {
 }
 
 impl Sampler {
-    pub(crate) fn new(inputs: Inputs) -> Arc<Self> {
+    pub(crate) fn new(context: Arc<Context>) -> Arc<Self> {
         Arc::new(Self {
-            inputs: Arc::new(inputs),
+            context,
             latest: tokio::sync::Mutex::default(),
             rates: Mutex::default(),
             disks: Mutex::default(),
@@ -98,8 +86,8 @@ impl Sampler {
         loop {
             self.disks_wanted.notified().await;
             let mut disks = Disks::new();
-            for entry in self.inputs.table.all() {
-                let usage = eviction::pod_disk_usage(&self.inputs.config, &self.inputs.runtime, &entry.pod).await;
+            for entry in self.context.table.all() {
+                let usage = eviction::pod_disk_usage(&self.context.config, &self.context.runtime, &entry.pod).await;
                 disks.insert(pod::uid(&entry.pod).to_owned(), usage);
             }
             *self.disks.lock() = Arc::new(disks);
@@ -120,8 +108,8 @@ impl Sampler {
         {
             return Some(sample.clone());
         }
-        let inputs = self.inputs.clone();
-        let mut sample = tokio::task::spawn_blocking(move || Sample::read(&inputs)).await.ok()?;
+        let context = self.context.clone();
+        let mut sample = tokio::task::spawn_blocking(move || Sample::read(&context)).await.ok()?;
         self.rates.lock().fill_in(&mut sample);
         let sample = Arc::new(sample);
         *latest = Some((Instant::now(), sample.clone()));
@@ -139,13 +127,13 @@ pub(crate) fn own_usage() -> (f64, u64) {
 
 async fn serve_summary(State(sampler): State<Arc<Sampler>>, RawQuery(query): RawQuery) -> Response {
     let Some(sample) = sampler.sample().await else { return unreadable() };
-    let config = &sampler.inputs.config;
+    let config = &sampler.context.config;
     let brief = query.unwrap_or_default().split('&').any(|pair| pair == "only_cpu_and_memory=true");
     let disks = (!brief).then(|| sampler.disks());
     let amounts = capacity::of_node(&config.dir, &config.cgroup_root);
     let mut document = summary::document(&config.node_name, &sample, &amounts, disks.as_deref());
     if !brief {
-        summary::add_volumes(&mut document, &sample, &sampler.inputs.volumes.readings());
+        summary::add_volumes(&mut document, &sample, &sampler.context.volume_manager.usage().readings());
     }
     Json(document).into_response()
 }
@@ -156,7 +144,7 @@ async fn serve_resource(State(sampler): State<Arc<Sampler>>) -> Response {
 
 async fn serve_cadvisor(State(sampler): State<Arc<Sampler>>) -> Response {
     let Some(sample) = sampler.sample().await else { return unreadable() };
-    text(prometheus::cadvisor(&sample, &sampler.inputs.amounts, &sampler.disks()))
+    text(prometheus::cadvisor(&sample, &sampler.context.amounts, &sampler.disks()))
 }
 
 fn text(body: String) -> Response {

@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use super::plugins::device::MKFS_EXT4;
 use super::plugins::local::pool::Pool;
 use super::plugins::{loop_device, on_thread, unmet};
-use super::tasks::{self, Node as TaskNode, runner::Runner};
+use super::tasks::{self, runner::Runner};
 use super::{VolumeError, VolumeManager};
 use crate::base::api_errors::ErrorLog;
 use crate::base::config::Config;
@@ -36,16 +36,18 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// What the list of stored volumes may take. It is written with every report.
 const STORED_BYTES_MAX: usize = 112 << 10;
 
-/// What the report needs.
+/// What the report and the tasks use of this node.
 pub(crate) struct Inputs {
     pub(crate) config: Arc<Config>,
     /// This node's own object.
-    pub(crate) node: watch::Receiver<Option<Node>>,
+    pub(crate) own: watch::Receiver<Option<Node>>,
     /// Bytes of the disk that are reserved, or that the eviction thresholds keep free.
     pub(crate) kept_free: u64,
     pub(crate) recorder: EventRecorder,
+    pub(crate) manager: Arc<VolumeManager>,
     /// For pausing the pods of a volume, and for their hooks.
-    pub(crate) pods: (Arc<VolumeManager>, Runtime, PodTable),
+    pub(crate) runtime: Runtime,
+    pub(crate) table: PodTable,
 }
 
 struct Reporter {
@@ -59,13 +61,13 @@ struct Reporter {
 
 /// Runs until it is dropped.
 pub(crate) async fn run(inputs: Inputs) {
-    let (mut own, config) = (inputs.node.clone(), inputs.config.clone());
+    let inputs = Arc::new(inputs);
+    let mut own = inputs.own.clone();
     let mut errors = ErrorLog::new("report the node's local storage");
-    let ((manager, runtime, table), kept_free) = (inputs.pods.clone(), inputs.kept_free);
     let mut reporter = Reporter {
-        inputs: Arc::new(inputs),
-        api: Api::all(config.client.clone()),
-        runner: Runner::new(TaskNode { config, manager, runtime, table, kept_free }).await,
+        api: Api::all(inputs.config.client.clone()),
+        runner: Runner::new(inputs.clone()).await,
+        inputs,
         watch: None,
         object: None,
     };

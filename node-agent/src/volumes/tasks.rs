@@ -23,35 +23,23 @@ use std::time::Duration;
 use kontiki_api::local_storage::{Form, is_handle};
 use kontiki_api::node_storage::{Outcome, Task};
 use linux::{files::remove_all, mount_point};
-use node_agent_runtime::runtime::Runtime;
 use tokio::runtime::Handle;
 
 use self::attempt::Attempt;
 use self::repository::ResticContext;
 pub(super) use self::shared::engines;
+use super::VolumeError;
 use super::plugins::local::pool::{Pool, Volume};
 use super::plugins::program::Program;
 use super::plugins::unmet;
-use super::{VolumeError, VolumeManager};
-use crate::base::config::Config;
-use crate::pod::table::PodTable;
+use crate::volumes::local_report::Inputs;
 
 const CP: Program = Program { name: "cp", package: "coreutils" };
 const SHELL: Program = Program { name: "sh", package: "dash" };
 
-/// What tasks use of this node.
-pub(super) struct Node {
-    pub(super) config: Arc<Config>,
-    pub(super) manager: Arc<VolumeManager>,
-    pub(super) runtime: Runtime,
-    pub(super) table: PodTable,
-    /// Bytes of the disk that are reserved, or that the eviction thresholds keep free.
-    pub(super) kept_free: u64,
-}
-
 /// One attempt at a task. Its methods block.
 struct Work {
-    node: Arc<Node>,
+    node: Arc<Inputs>,
     pool: Pool,
     attempt: Attempt,
     tokio: Handle,

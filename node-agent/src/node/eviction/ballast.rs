@@ -16,7 +16,7 @@ use linux::{
 use rustix::fs::FallocateFlags;
 
 use super::pressure::Signal;
-use super::{INTERVAL, Inputs, node_pressure, usage};
+use super::{Context, INTERVAL, usage};
 use crate::base::files::blocking;
 
 /// Enough for a master's whole log and a snapshot file.
@@ -36,11 +36,11 @@ pub(super) fn size(dir: &Path, master_dir: &Path, amounts: &Amounts) -> i64 {
 }
 
 /// Never returns.
-pub(super) async fn keep(inputs: &Inputs) {
-    let size = inputs.manager.ballast;
-    let threshold = inputs.manager.settings.kept_free(Signal::Disk, inputs.amounts.storage);
+pub(super) async fn keep(context: &Context) {
+    let size = context.eviction.ballast;
+    let threshold = context.eviction.settings.kept_free(Signal::Disk, context.amounts.storage);
     loop {
-        let (dir, has_pods) = (inputs.config.dir.clone(), !usage::evictable(&inputs.table).is_empty());
+        let (dir, has_pods) = (context.config.dir.clone(), !usage::evictable(&context.table).is_empty());
         let work = move || adjust(&path(&dir), size, capacity::amounts(&dir).storage_available, threshold, has_pods);
         match blocking(work).await {
             Ok(true) => {
@@ -50,7 +50,7 @@ pub(super) async fn keep(inputs: &Inputs) {
                     size >> 20
                 );
                 tracing::warn!("{message}");
-                node_pressure::record(inputs, Severity::Warning, "DiskReserveReleased", message);
+                context.record(Severity::Warning, "DiskReserveReleased", message);
             }
             Ok(false) => {}
             Err(error) => {

@@ -12,7 +12,7 @@ use kube::api::{Api, ListParams};
 use linux::{capacity, files};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{INTERVAL, Inputs, Signal, limit_pods, usage};
+use super::{Context, INTERVAL, Signal, limit_pods, usage};
 use crate::base::files::blocking;
 use crate::pod::{self, resources::amount, status::is_final};
 
@@ -25,58 +25,58 @@ const STEP: i64 = 64 << 20;
 const REPLACEMENT: Duration = Duration::from_secs(40);
 
 /// Enforces the reservations, and adapts that of the master. Never returns.
-pub(super) async fn run(inputs: &Inputs) {
-    limit_pods(inputs).await;
-    let (manager, mut grow_at) = (&inputs.manager, Instant::now());
-    let Some([wanted, reserved]) = &manager.master_files else { return std::future::pending().await };
-    let (least, most) = manager.settings.master_memory;
+pub(super) async fn run(context: &Context) {
+    limit_pods(context).await;
+    let (eviction, mut grow_at) = (&context.eviction, Instant::now());
+    let Some([wanted, reserved]) = &eviction.master_files else { return std::future::pending().await };
+    let (least, most) = eviction.settings.master_memory;
     loop {
-        let held = most - manager.lent.load(Relaxed);
+        let held = most - eviction.lent.load(Relaxed);
         if let Some(wanted) = read(wanted).map(|wanted| wanted.clamp(least, most)) {
-            let next = if wanted > held { held + withhold(inputs, wanted - held, &mut grow_at).await } else { wanted };
+            let next = if wanted > held { held + withhold(context, wanted - held, &mut grow_at).await } else { wanted };
             let told = Some(next).filter(|next| *next < most);
             if next != held || read(reserved) != told {
-                let (reserved, record) = (reserved.clone(), inputs.config.dir.join(RECORD));
+                let (reserved, record) = (reserved.clone(), context.config.dir.join(RECORD));
                 let save = move || write(&reserved, told).and_then(|()| write(&record, Some(next)));
                 match blocking(save).await {
-                    Ok(()) => manager.lent.store(most - next, Relaxed),
+                    Ok(()) => eviction.lent.store(most - next, Relaxed),
                     Err(error) => {
                         // The master may have been told.
-                        manager.lent.fetch_min(most - next, Relaxed);
+                        eviction.lent.fetch_min(most - next, Relaxed);
                         tracing::warn!(%error, "cannot record the master's reservation: make its disk writable");
                         sleep(INTERVAL).await;
                     }
                 }
-                limit_pods(inputs).await;
+                limit_pods(context).await;
             }
-            manager.offer(manager.lent.load(Relaxed));
+            eviction.offer(eviction.lent.load(Relaxed));
         }
         sleep(if grow_at > Instant::now() { INTERVAL } else { POLL }).await;
     }
 }
 
 /// Takes up to so many bytes out of allocatable, and returns how many of them no pod needs.
-async fn withhold(inputs: &Inputs, bytes: i64, grow_at: &mut Instant) -> i64 {
-    let Some(bytes) = spare(inputs).await.map(|spare| spare.min(bytes)) else { return 0 };
+async fn withhold(context: &Context, bytes: i64, grow_at: &mut Instant) -> i64 {
+    let Some(bytes) = spare(context).await.map(|spare| spare.min(bytes)) else { return 0 };
     if bytes == 0 {
         *grow_at = Instant::now() + REPLACEMENT;
     }
     if *grow_at > Instant::now() {
         return 0;
     }
-    inputs.manager.offer(inputs.manager.lent.load(Relaxed) - bytes);
+    context.eviction.offer(context.eviction.lent.load(Relaxed) - bytes);
     // Pods are admitted by the Node's status, so more can come until that has changed.
-    let left = inputs.manager.allocatable(&inputs.amounts).memory - huge_pages();
+    let left = context.eviction.allocatable(&context.amounts).memory - huge_pages();
     let shown = |node: &Option<Node>| amount(node.as_ref()?.status.as_ref()?.allocatable.as_ref(), "memory");
-    let mut node = inputs.node.clone();
+    let mut node = context.node.clone();
     let change = node.wait_for(|node| shown(node).is_some_and(|shown| shown.value() <= left));
     let has_changed = timeout(INTERVAL, change).await.is_ok_and(|node| node.is_ok());
-    if has_changed { bytes.min(spare(inputs).await.unwrap_or(0)) } else { 0 }
+    if has_changed { bytes.min(spare(context).await.unwrap_or(0)) } else { 0 }
 }
 
 /// What the pods can do without. The API is asked, since it also knows those that have not started yet.
-async fn spare(inputs: &Inputs) -> Option<i64> {
-    let Inputs { config, runtime, manager, .. } = inputs;
+async fn spare(context: &Context) -> Option<i64> {
+    let Context { config, runtime, eviction, .. } = context;
     let own = ListParams::default().fields(&format!("spec.nodeName={}", config.node_name));
     let pods = timeout(INTERVAL, Api::<Pod>::all(config.client.clone()).list(&own)).await.ok()?.ok()?;
     let mut promised = 0_i64;
@@ -87,8 +87,8 @@ async fn spare(inputs: &Inputs) -> Option<i64> {
     }
     let used = runtime.pods_stats().await.ok()?.memory_working_set.cast_signed();
     let amounts = capacity::of_node(&config.dir, &config.cgroup_root);
-    let free = (amounts.memory - manager.reserved_memory() - huge_pages() - used).min(amounts.memory_available);
-    let thresholds = manager.settings.thresholds.iter().filter(|threshold| threshold.signal == Signal::Memory);
+    let free = (amounts.memory - eviction.reserved_memory() - huge_pages() - used).min(amounts.memory_available);
+    let thresholds = eviction.settings.thresholds.iter().filter(|threshold| threshold.signal == Signal::Memory);
     let kept = thresholds.map(|threshold| threshold.amount.of(amounts.memory)).max().unwrap_or(0);
     Some((free - kept - STEP).saturating_sub(promised).max(0) / STEP * STEP)
 }

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::quantity::Quantity;
-use client::event_recorder::{Event, Severity, node_reference};
+use client::event_recorder::Severity;
 use k8s_openapi::api::core::v1::Pod;
 use linux::capacity;
 use tokio::time::Instant;
 
 use super::pressure::{self, Level, Monitor, Pressure, Shortage, Signal};
 use super::usage::{self, Usage};
-use super::{INTERVAL, Inputs};
+use super::{Context, INTERVAL};
 use crate::base::metrics::EVICTIONS;
 use crate::pod;
 use crate::pod::container_logs::retention;
@@ -25,24 +25,24 @@ pub(super) const IMMEDIATELY: Duration = Duration::from_secs(1);
 const CLEAN_UP: Duration = Duration::from_secs(30);
 const CLEAN_UP_POLL: Duration = Duration::from_secs(1);
 
-pub(super) async fn run(inputs: &Inputs) {
-    let settings = &inputs.manager.settings;
+pub(super) async fn run(context: &Context) {
+    let settings = &context.eviction.settings;
     let mut monitor = Monitor::new(&settings.thresholds, settings.transition_period);
     // A rate shows the first eviction only if the series was there before.
     for signal in [Signal::Memory, Signal::PodsMemory, Signal::Disk, Signal::Inodes, Signal::Pids] {
         EVICTIONS.add(&[signal.label()], 0);
     }
-    for pressure in inputs.manager.pressures() {
-        announce(inputs, pressure, true);
+    for pressure in context.eviction.pressures() {
+        announce(context, pressure, true);
     }
     loop {
-        let Some(shortage) = reclaim(inputs, &mut monitor).await else {
+        let Some(shortage) = reclaim(context, &mut monitor).await else {
             tokio::time::sleep(INTERVAL).await;
             continue;
         };
         let mut candidates = Vec::new();
-        for pod in usage::evictable(&inputs.table) {
-            let usage = usage::measure(&inputs.config, &inputs.runtime, &pod, shortage.signal).await;
+        for pod in usage::evictable(&context.table) {
+            let usage = usage::measure(&context.config, &context.runtime, &pod, shortage.signal).await;
             candidates.push((pod, usage));
         }
         let Some((pod, usage)) = first_to_go(candidates, shortage.signal) else {
@@ -53,64 +53,64 @@ pub(super) async fn run(inputs: &Inputs) {
         let message = message(&pod, &usage, &shortage);
         tracing::warn!(namespace = pod::namespace(&pod), pod = pod::name(&pod), message, "evicting a pod");
         EVICTIONS.add(&[shortage.signal.label()], 1);
-        inputs.table.evict(pod::uid(&pod), Eviction { message, grace, is_disruption: true });
-        wait_for_release(inputs, &mut monitor, pod::uid(&pod), grace, shortage.is_soft).await;
+        context.table.evict(pod::uid(&pod), Eviction { message, grace, is_disruption: true });
+        wait_for_release(context, &mut monitor, pod::uid(&pod), grace, shortage.is_soft).await;
     }
 }
 
 /// Returns the shortage that remains when all that no running pod needs has been removed.
-async fn reclaim(inputs: &Inputs, monitor: &mut Monitor) -> Option<Shortage> {
-    let shortage = observe(inputs, monitor).await?;
+async fn reclaim(context: &Context, monitor: &mut Monitor) -> Option<Shortage> {
+    let shortage = observe(context, monitor).await?;
     let message = format!("Attempting to reclaim {}", shortage.signal.resource());
-    record(inputs, Severity::Warning, "EvictionThresholdMet", message);
+    context.record(Severity::Warning, "EvictionThresholdMet", message);
     if shortage.signal.pressure() != Pressure::Disk {
         return Some(shortage);
     }
-    crate::node::image_gc::reclaim(&inputs.images).await;
-    observe(inputs, monitor).await?;
-    retention::remove_of_finished_pods(&inputs.logs).await;
-    observe(inputs, monitor).await?;
+    crate::node::image_gc::reclaim(context).await;
+    observe(context, monitor).await?;
+    retention::remove_of_finished_pods(&context.config, &context.table).await;
+    observe(context, monitor).await?;
     // With no pod left to save, a backup may be what moves a volume off the full disk.
-    if !usage::evictable(&inputs.table).is_empty() && inputs.table.room_wanted.send(()).is_ok() {
-        tokio::time::timeout(CLEAN_UP, inputs.table.room_wanted.closed()).await.ok();
+    if !usage::evictable(&context.table).is_empty() && context.table.room_wanted.send(()).is_ok() {
+        tokio::time::timeout(CLEAN_UP, context.table.room_wanted.closed()).await.ok();
     }
-    observe(inputs, monitor).await
+    observe(context, monitor).await
 }
 
 /// Reads the node's levels and brings its conditions up to date.
-async fn observe(inputs: &Inputs, monitor: &mut Monitor) -> Option<Shortage> {
-    let (dir, cgroup_root) = (inputs.config.dir.clone(), inputs.config.cgroup_root.clone());
+async fn observe(context: &Context, monitor: &mut Monitor) -> Option<Shortage> {
+    let (dir, cgroup_root) = (context.config.dir.clone(), context.config.cgroup_root.clone());
     let measure = move || trash::count_as_free(&dir, capacity::of_node(&dir, &cgroup_root));
     let amounts = tokio::task::spawn_blocking(measure).await.ok()?;
     let mut levels = pressure::levels(&amounts);
-    let reserved = inputs.manager.reserved_memory();
+    let reserved = context.eviction.reserved_memory();
     if reserved > 0 {
         let capacity = amounts.memory - reserved;
-        let used = inputs.runtime.pods_stats().await.unwrap_or_default().memory_working_set.cast_signed();
+        let used = context.runtime.pods_stats().await.unwrap_or_default().memory_working_set.cast_signed();
         levels.insert(Signal::PodsMemory, Level { available: capacity - used, capacity });
     }
     let (pressures, shortage) = monitor.observe(&levels, Instant::now());
-    let before = inputs.manager.pressures();
+    let before = context.eviction.pressures();
     if pressures != before {
         for pressure in pressures.symmetric_difference(&before) {
-            announce(inputs, *pressure, pressures.contains(pressure));
+            announce(context, *pressure, pressures.contains(pressure));
         }
-        inputs.manager.pressures.send_replace(pressures);
+        context.eviction.pressures.send_replace(pressures);
     }
     shortage
 }
 
 /// Waits until the pod's processes and files are gone, so that the next observation does not evict another one for the
 /// same shortage. A hard threshold does not wait for the grace period of a soft eviction.
-async fn wait_for_release(inputs: &Inputs, monitor: &mut Monitor, uid: &str, grace: Duration, is_soft: bool) {
+async fn wait_for_release(context: &Context, monitor: &mut Monitor, uid: &str, grace: Duration, is_soft: bool) {
     let begun = Instant::now();
     while begun.elapsed() < grace.saturating_add(CLEAN_UP) {
         tokio::time::sleep(CLEAN_UP_POLL).await;
-        let is_finished = inputs.table.by_uid(uid).is_none_or(|entry| entry.is_finished());
-        if is_finished && !inputs.config.pod_dir(uid).exists() {
+        let is_finished = context.table.by_uid(uid).is_none_or(|entry| entry.is_finished());
+        if is_finished && !context.config.pod_dir(uid).exists() {
             return;
         }
-        if is_soft && observe(inputs, monitor).await.is_some_and(|shortage| !shortage.is_soft) {
+        if is_soft && observe(context, monitor).await.is_some_and(|shortage| !shortage.is_soft) {
             return;
         }
     }
@@ -153,15 +153,9 @@ fn message(pod: &Pod, usage: &Usage, shortage: &Shortage) -> String {
     message
 }
 
-fn announce(inputs: &Inputs, pressure: Pressure, holds: bool) {
+fn announce(context: &Context, pressure: Pressure, holds: bool) {
     let reason = pressure.event_reason(holds);
-    record(inputs, Severity::Normal, reason, format!("Node {} status is now: {reason}", inputs.config.node_name));
-}
-
-pub(super) fn record(inputs: &Inputs, severity: Severity, reason: &str, message: String) {
-    // The kubelet gives the node's name as its uid, and `kubectl describe node` looks for that.
-    let about = node_reference(&inputs.config.node_name);
-    inputs.recorder.record(Event { about, severity, reason: reason.to_owned(), message });
+    context.record(Severity::Normal, reason, format!("Node {} status is now: {reason}", context.config.node_name));
 }
 
 #[cfg(test)]

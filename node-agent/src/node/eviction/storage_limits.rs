@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use super::node_pressure::IMMEDIATELY;
 use super::pressure::Signal;
 use super::usage::{self, Usage};
-use super::{INTERVAL, Inputs};
+use super::{Context, INTERVAL};
 use crate::pod::table::Eviction;
 use crate::{pod, volumes};
 
@@ -15,23 +15,23 @@ const RESOURCE: &str = "ephemeral-storage";
 /// The pause after a round of scans is at least this many times its length, which bounds their share of one CPU.
 const PAUSE_FACTOR: u32 = 4;
 
-pub(super) async fn run(inputs: &Inputs) {
+pub(super) async fn run(context: &Context) {
     let mut pause = INTERVAL;
     loop {
         tokio::time::sleep(pause).await;
         let begun = Instant::now();
-        for pod in usage::evictable(&inputs.table) {
+        for pod in usage::evictable(&context.table) {
             if !has_limit(&pod) {
                 continue;
             }
             // They are not counted, so a pod could otherwise keep what its ended containers have written.
-            if let Err(error) = inputs.runtime.free_ended_layers(pod::uid(&pod)).await {
+            if let Err(error) = context.runtime.free_ended_layers(pod::uid(&pod)).await {
                 tracing::debug!(pod = pod::uid(&pod), %error, "cannot free the layers of ended containers");
             }
             if let Some(message) =
-                violation(&pod, &usage::measure(&inputs.config, &inputs.runtime, &pod, Signal::Disk).await)
+                violation(&pod, &usage::measure(&context.config, &context.runtime, &pod, Signal::Disk).await)
             {
-                inputs.table.evict(pod::uid(&pod), Eviction { message, grace: IMMEDIATELY, is_disruption: false });
+                context.table.evict(pod::uid(&pod), Eviction { message, grace: IMMEDIATELY, is_disruption: false });
             }
         }
         pause = INTERVAL.max(begun.elapsed() * PAUSE_FACTOR);

@@ -8,13 +8,14 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use linux::files;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::UnixListener;
 
-use super::{Inputs, collect_all};
+use super::{Context, collect_all};
 
 const SOCKET: &str = "prune.sock";
 const TIMEOUT: Duration = Duration::from_secs(600);
@@ -34,24 +35,24 @@ pub fn prune_images(state_dir: &Path) -> io::Result<u64> {
 }
 
 /// Serves requests, one at a time. It never returns.
-pub(crate) async fn serve(inputs: Inputs) {
+pub(crate) async fn serve(context: Arc<Context>) {
     loop {
-        let Err(error) = serve_until_failure(&inputs).await;
+        let Err(error) = serve_until_failure(&context).await;
         tracing::debug!(%error, "cannot serve {SOCKET}; retrying");
         tokio::time::sleep(RETRY).await;
     }
 }
 
-async fn serve_until_failure(inputs: &Inputs) -> io::Result<std::convert::Infallible> {
-    let path = inputs.config.dir.join(SOCKET);
+async fn serve_until_failure(context: &Context) -> io::Result<std::convert::Infallible> {
+    let path = context.config.dir.join(SOCKET);
     files::remove_all(&path)?;
-    let directory = File::open(&inputs.config.dir)?;
+    let directory = File::open(&context.config.dir)?;
     let listener = UnixListener::bind(short_path(&directory))?;
     fs::set_permissions(&path, fs::Permissions::from_mode(0o600))?;
 
     loop {
         let (mut stream, _) = listener.accept().await?;
-        let response = collect_all(inputs).await.map_or_else(|error| error.to_string(), |bytes| bytes.to_string());
+        let response = collect_all(context).await.map_or_else(|error| error.to_string(), |bytes| bytes.to_string());
         stream.write_all(response.as_bytes()).await.ok();
     }
 }

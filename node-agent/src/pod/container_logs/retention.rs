@@ -42,7 +42,6 @@ impl Limits {
 }
 
 /// The limits, and what says which logs are in use.
-#[derive(Clone)]
 pub(crate) struct Inputs {
     pub(crate) limits: Limits,
     pub(crate) config: Arc<Config>,
@@ -136,9 +135,9 @@ fn pod_directories(root: &Path) -> io::Result<Vec<(String, PathBuf)>> {
 }
 
 /// Under disk pressure the logs of finished pods go before any running pod does.
-pub(crate) async fn remove_of_finished_pods(inputs: &Inputs) {
-    let finished = inputs.table.all().into_iter().filter(Entry::is_finished).map(|entry| entry.pod);
-    let directory = |pod: &Pod| inputs.config.pod_log_dir(pod::namespace(pod), pod::name(pod), pod::uid(pod));
+pub(crate) async fn remove_of_finished_pods(config: &Config, table: &PodTable) {
+    let finished = table.all().into_iter().filter(Entry::is_finished).map(|entry| entry.pod);
+    let directory = |pod: &Pod| config.pod_log_dir(pod::namespace(pod), pod::name(pod), pod::uid(pod));
     let directories = Vec::from_iter(finished.map(|pod| directory(&pod)).filter(|directory| directory.exists()));
     for directory in &directories {
         tracing::info!(directory = %directory.display(), "the disk is nearly full: removing the logs of a finished pod");

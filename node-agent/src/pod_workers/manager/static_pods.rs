@@ -8,8 +8,8 @@ use node_agent_network::network_policy::PodChange;
 use node_agent_runtime::runtime::SandboxStatus;
 
 use super::{Manager, Stage, stand_in};
+use crate::node::static_pods::same_name;
 use crate::pod::{is_host_network, is_static};
-use crate::pod_workers::static_pods::same_name;
 
 impl Manager {
     /// The static pods that run, or are to run. No list of the API has them.

@@ -4,8 +4,8 @@ use k8s_openapi::api::core::v1::{Node, Pod, PodStatus};
 use kube::Api;
 
 use super::{Desired, Worker};
+use crate::node::Context;
 use crate::pod::{Rejection, status};
-use crate::pod_workers::Context;
 
 /// The reason of a pod that its node has ended.
 pub(super) const EVICTED: &str = "Evicted";

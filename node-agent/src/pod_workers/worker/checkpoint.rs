@@ -11,8 +11,8 @@ use tokio::time::Instant;
 use super::report::Reported;
 use super::{Desired, Worker};
 use crate::base::runtime_handlers::Handler;
+use crate::node::Context;
 use crate::pod::{Rejection, admission, all_containers, namespace, status};
-use crate::pod_workers::Context;
 use crate::volumes;
 
 /// `"true"` or `"false"`: whether the pod may start before a master has confirmed that it is still this node's.

@@ -4,9 +4,9 @@ use k8s_openapi::api::core::v1::{Pod, PodStatus};
 
 use crate::base::api_errors::is_unauthorized;
 use crate::base::contact::Contact;
+use crate::node::Context;
 use crate::pod::api::PodApi;
 use crate::pod::{revision, status};
-use crate::pod_workers::Context;
 
 /// What became of a report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use node_agent_runtime::cgroup::Statistics;
 use node_agent_runtime::runtime::{ContainerState, SandboxStatus};
 use tokio::time::Instant;
 
-use super::Inputs;
+use super::Context;
 use super::network::{self, Interface};
 
 /// The usage of one cgroup.
@@ -77,15 +77,15 @@ impl Usage {
 
 impl Sample {
     /// Blocks while it reads.
-    pub(super) fn read(inputs: &Inputs) -> Self {
-        let known = inputs.runtime.pods().into_iter().filter(|pod| inputs.table.by_uid(&pod.spec.uid).is_some());
+    pub(super) fn read(context: &Context) -> Self {
+        let known = context.runtime.pods().into_iter().filter(|pod| context.table.by_uid(&pod.spec.uid).is_some());
         let known: Vec<SandboxStatus> = known.collect();
-        let oom_kills = known.iter().flat_map(|sandbox| read_oom_kills(inputs, sandbox)).collect();
-        let mut pods: Vec<PodSample> = known.into_iter().filter_map(|sandbox| read_pod(inputs, sandbox)).collect();
+        let oom_kills = known.iter().flat_map(|sandbox| read_oom_kills(context, sandbox)).collect();
+        let mut pods: Vec<PodSample> = known.into_iter().filter_map(|sandbox| read_pod(context, sandbox)).collect();
         pods.sort_by(|a, b| (&a.namespace, &a.name).cmp(&(&b.namespace, &b.name)));
         Self {
             time: apimachinery::clock::now(),
-            node: Usage::new(read_node(inputs), None),
+            node: Usage::new(read_node(context), None),
             interfaces: network::interfaces("self"),
             pods,
             oom_kills,
@@ -94,10 +94,10 @@ impl Sample {
 }
 
 /// The whole machine or, on a shared one, the pods and this process.
-fn read_node(inputs: &Inputs) -> Statistics {
-    let is_shared = inputs.config.options.shared_machine;
-    let mut node = inputs.runtime.node_statistics(!is_shared);
-    if is_shared && !linux::cgroup_limit::is_inside(&inputs.config.cgroup_root) {
+fn read_node(context: &Context) -> Statistics {
+    let is_shared = context.config.options.shared_machine;
+    let mut node = context.runtime.node_statistics(!is_shared);
+    if is_shared && !linux::cgroup_limit::is_inside(&context.config.cgroup_root) {
         let read = |file: &str| std::fs::read_to_string(file).unwrap_or_default();
         let (cpu_nanos, anonymous) = process_usage(&read("/proc/self/stat"), &read("/proc/self/status"));
         node.basic.cpu_nanos += cpu_nanos;
@@ -123,9 +123,9 @@ pub(super) fn memory_field(status: &str, field: &str) -> u64 {
     kibibytes * 1024
 }
 
-fn read_oom_kills(inputs: &Inputs, sandbox: &SandboxStatus) -> Vec<OomKills> {
+fn read_oom_kills(context: &Context, sandbox: &SandboxStatus) -> Vec<OomKills> {
     let containers = sandbox.containers.iter().filter_map(|container| {
-        let (cgroup, count) = inputs.runtime.oom_kills(&sandbox.spec.uid, &container.id)?;
+        let (cgroup, count) = context.runtime.oom_kills(&sandbox.spec.uid, &container.id)?;
         let pod = [&sandbox.spec.namespace, &sandbox.spec.name].map(String::clone);
         let container = [&container.name, &container.image, &container.id].map(String::clone);
         Some(OomKills { cgroup, pod, container, count })
@@ -134,17 +134,17 @@ fn read_oom_kills(inputs: &Inputs, sandbox: &SandboxStatus) -> Vec<OomKills> {
 }
 
 /// `None` for a pod without a running container.
-fn read_pod(inputs: &Inputs, sandbox: SandboxStatus) -> Option<PodSample> {
+fn read_pod(context: &Context, sandbox: SandboxStatus) -> Option<PodSample> {
     let spec = sandbox.spec;
     let (mut containers, mut process) = (Vec::new(), None);
     for container in sandbox.containers {
         let ContainerState::Running { pid, started_at } = container.state else { continue };
-        let usage = Usage::new(inputs.runtime.statistics(&spec.uid, Some(&container.id))?, Some(started_at));
+        let usage = Usage::new(context.runtime.statistics(&spec.uid, Some(&container.id))?, Some(started_at));
         containers.push(ContainerSample { name: container.name, id: container.id, image: container.image, usage });
         process = Some(pid);
     }
     let process = process?;
-    let usage = Usage::new(inputs.runtime.statistics(&spec.uid, None)?, Some(sandbox.created_at));
+    let usage = Usage::new(context.runtime.statistics(&spec.uid, None)?, Some(sandbox.created_at));
     let interfaces = if spec.netns.is_some() { network::interfaces(&process.to_string()) } else { Vec::new() };
     Some(PodSample { namespace: spec.namespace, name: spec.name, uid: spec.uid, usage, interfaces, containers })
 }

@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::attempt::{Attempt, Report, Turns};
 use super::restore::PARTS;
-use super::{Node, Work, WorkDirectory, shared};
+use super::{Inputs, Work, WorkDirectory, shared};
 use crate::volumes::VolumeError;
 use crate::volumes::plugins::local::pool::Pool;
 use crate::volumes::plugins::{on_thread, unmet};
@@ -59,7 +59,7 @@ impl Drop for Entry {
 
 /// The tasks of this node.
 pub(in crate::volumes) struct Runner {
-    node: Arc<Node>,
+    node: Arc<Inputs>,
     entries: BTreeMap<String, Entry>,
     /// The keys and tasks of the attempts that run, also of withdrawn ones.
     running: BTreeMap<String, Task>,
@@ -71,7 +71,7 @@ pub(in crate::volumes) struct Runner {
 
 impl Runner {
     /// Removes what the tasks of an earlier agent have left.
-    pub(in crate::volumes) async fn new(node: Node) -> Self {
+    pub(in crate::volumes) async fn new(node: Arc<Inputs>) -> Self {
         let (pool, mounts) = (Pool::of(&node.config.dir), shared::mounts_dir(&node.config));
         let clean = move || {
             pool.files("work").into_iter().for_each(|(_, path)| drop(WorkDirectory(path)));
@@ -79,7 +79,7 @@ impl Runner {
         };
         on_thread(clean).await.ok();
         let (entries, running, attempts, turns) = Default::default();
-        Self { node: Arc::new(node), entries, running, attempts, turns, swept_for: None }
+        Self { node, entries, running, attempts, turns, swept_for: None }
     }
 
     /// Makes these the node's tasks, and starts what is due. `sent` is the last report, perhaps of an earlier agent.

@@ -12,45 +12,29 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::collect::CollectMap as _;
-use client::EventRecorder;
 use client::changes::Change;
-use client::event_recorder::{Event, node_reference};
+use client::event_recorder::Severity;
 use client::manifests::{Directory, File, Problem, SCAN_INTERVAL, Warnings};
 use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::base::checkpoint::Checkpoint;
-use crate::base::config::Config;
-use crate::base::contact::Contact;
-use crate::pod::table::PodTable;
+use super::Context;
 use crate::pod::{is_static, name, namespace, uid};
 use mirrors::Mirrors;
 
 /// By UID.
 pub(crate) type Pods = BTreeMap<String, Arc<Pod>>;
 
-/// What static pods need of the node.
-pub(crate) struct Inputs {
-    pub(crate) config: Arc<Config>,
-    pub(crate) contact: Contact,
-    pub(crate) checkpoint: Checkpoint,
-    pub(crate) table: PodTable,
-    pub(crate) recorder: EventRecorder,
+/// The Events are the Node's: the pod may have no name, or its namespace may not exist.
+fn warn(context: &Context, warnings: &mut Warnings, reason: &str, problems: &[Problem]) {
+    for (_, message) in warnings.due(problems) {
+        context.record(Severity::Warning, reason, message);
+    }
 }
 
-impl Inputs {
-    /// The Events are the Node's: the pod may have no name, or its namespace may not exist.
-    fn warn(&self, warnings: &mut Warnings, reason: &str, problems: &[Problem]) {
-        for (_, message) in warnings.due(problems) {
-            let about = node_reference(&self.config.node_name);
-            self.recorder.record(Event::warning(about, reason, message));
-        }
-    }
-
-    fn warnings(&self) -> Warnings {
-        Warnings::new(self.config.options.pod_manifest_path.clone().unwrap_or_default(), Duration::ZERO)
-    }
+fn new_warnings(context: &Context) -> Warnings {
+    Warnings::new(context.config.options.pod_manifest_path.clone().unwrap_or_default(), Duration::ZERO)
 }
 
 /// The static pods of this node, and their mirror pods.
@@ -70,8 +54,8 @@ pub(crate) fn same_name(one: &Pod, other: &Pod) -> bool {
 
 impl StaticPods {
     /// Follows the directory and the mirror pods until it is dropped.
-    pub(crate) async fn run(self: Arc<Self>, inputs: Inputs) {
-        tokio::join!(self.follow_directory(&inputs), self.mirrors.keep(&inputs, &self));
+    pub(crate) async fn run(self: Arc<Self>, context: Arc<Context>) {
+        tokio::join!(self.follow_directory(&context), self.mirrors.keep(&context, &self));
     }
 
     /// Wakes its receiver when [`Self::wanted`] changes.
@@ -104,21 +88,21 @@ impl StaticPods {
         self.mirrors.take(change)
     }
 
-    async fn follow_directory(&self, inputs: &Inputs) {
-        let Some(root) = &inputs.config.options.pod_manifest_path else {
+    async fn follow_directory(&self, context: &Context) {
+        let Some(root) = &context.config.options.pod_manifest_path else {
             self.wanted.send_replace(Some(Pods::new()));
             return;
         };
         // Whatever keeps it from being read is reported below.
         std::fs::DirBuilder::new().mode(0o700).create(root).ok();
-        let (mut directory, mut warnings) = (Directory::new(root.clone(), false), inputs.warnings());
+        let (mut directory, mut warnings) = (Directory::new(root.clone(), false), new_warnings(context));
         // The files that are there at the start count at once.
         directory.refresh().await;
         directory.refresh().await;
-        let reader = files::Reader { node: &inputs.config.node_name, validator: inputs.config.options.pod_validator };
+        let reader = files::Reader { node: &context.config.node_name, validator: context.config.options.pod_validator };
         let (mut pods, mut problems) = reader.read(&directory, &Pods::new());
         if !problems.is_empty() {
-            let earlier = inputs.checkpoint.pods().await.into_iter().filter(|pod| is_static(uid(pod)));
+            let earlier = context.checkpoint.pods().await.into_iter().filter(|pod| is_static(uid(pod)));
             (pods, problems) =
                 reader.read(&directory, &earlier.map(|pod| (uid(&pod).to_owned(), Arc::new(pod))).collect_map());
         }
@@ -129,7 +113,7 @@ impl StaticPods {
             self.wanted.send_replace(Some(pods.clone()));
             self.mirrors.wake();
             loop {
-                inputs.warn(&mut warnings, "StaticPodFailed", &problems);
+                warn(context, &mut warnings, "StaticPodFailed", &problems);
                 tokio::time::sleep(SCAN_INTERVAL).await;
                 if directory.refresh().await {
                     break;

@@ -1,9 +1,10 @@
-//! The node services that all pod workers share.
+//! The parts of the node that the agent's tasks and the pod workers share.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use client::EventRecorder;
+use client::event_recorder::{Event, Severity, node_reference};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use linux::capacity::Amounts;
 use node_agent_network::cni::Cni;
@@ -20,20 +21,22 @@ use crate::base::contact::Contact;
 use crate::devices::Devices;
 use crate::node::eviction::EvictionManager;
 use crate::node::fence::Fences;
+use crate::node::static_pods::StaticPods;
+use crate::node::status::Cloud;
 use crate::pod::admission::Admission;
 use crate::pod::field_ref::Facts;
 use crate::pod::host_files::ClusterDns;
 use crate::pod::resources::amount;
 use crate::pod::table::PodTable;
 use crate::pod::{is_host_network, uid};
-use crate::pod_workers::static_pods::StaticPods;
 use crate::volumes::{VolumeManager, Volumes};
 
-/// The node, as a worker sees it.
+/// The node, as the agent's tasks see it.
 pub(crate) struct Context {
     pub(crate) config: Arc<Config>,
     pub(crate) checkpoint: Checkpoint,
     pub(crate) contact: Contact,
+    pub(crate) cloud: Cloud,
     pub(crate) admission: Admission,
     pub(crate) fences: Arc<Fences>,
     /// This node's own object, as the watch has brought it.
@@ -57,6 +60,13 @@ pub(crate) struct Context {
 }
 
 impl Context {
+    /// Records an Event about this Node.
+    pub(crate) fn record(&self, severity: Severity, reason: &str, message: String) {
+        // The kubelet gives the node's name as its uid, and `kubectl describe node` looks for that.
+        let about = node_reference(&self.config.node_name);
+        self.recorder.record(Event { about, severity, reason: reason.to_owned(), message });
+    }
+
     /// What pods may learn through the downward API.
     pub(crate) fn facts(&self, pod: &Pod) -> Facts {
         let pod_ips = match is_host_network(pod) {

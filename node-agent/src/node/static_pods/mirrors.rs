@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::files::file_of;
-use super::{Inputs, Pods, StaticPods, same_name};
+use super::{Context, Pods, StaticPods, new_warnings, same_name, warn};
 use crate::base::api_errors::{Unavailable as _, is_unauthorized};
 use crate::pod::api::PodApi;
 use crate::pod::{is_static, name, namespace, revision, status, uid};
@@ -98,9 +98,9 @@ impl Mirrors {
     }
 
     /// Runs until it is dropped.
-    pub(super) async fn keep(&self, inputs: &Inputs, pods: &StaticPods) {
+    pub(super) async fn keep(&self, context: &Context, pods: &StaticPods) {
         pods.loaded().await;
-        let mut warnings = inputs.warnings();
+        let mut warnings = new_warnings(context);
         // By the pod's namespace and name: when to try again, and a master's refusal.
         let mut failures: BTreeMap<String, (Instant, Option<Problem>)> = BTreeMap::new();
         loop {
@@ -109,14 +109,14 @@ impl Mirrors {
                 self.changed.notified().await;
                 continue;
             };
-            let status_of = |uid: &str| inputs.table.by_uid(uid).map(|entry| (entry.pod, entry.status));
+            let status_of = |uid: &str| context.table.by_uid(uid).map(|entry| (entry.pod, entry.status));
             let mut before = std::mem::take(&mut failures);
             for step in plan(&wanted, &mirrors, status_of) {
                 let pod = step.pod();
                 let place = format!("{}/{}", namespace(pod), name(pod));
                 if let Some(failure) = before.remove(&place).filter(|(retry_at, _)| Instant::now() < *retry_at) {
                     failures.insert(place, failure);
-                } else if let Some(Err(error)) = inputs.contact.unless_lost(self.carry_out(inputs, &step)).await {
+                } else if let Some(Err(error)) = context.contact.unless_lost(self.carry_out(context, &step)).await {
                     let message = format!("cannot keep the mirror pod {place} up to date: {error}");
                     let is_refusal = !error.is_unavailable() && !is_unauthorized(&error);
                     let problem = is_refusal.then(|| Problem::new(file_of(pod), None, message));
@@ -124,17 +124,17 @@ impl Mirrors {
                 }
             }
             let problems: Vec<Problem> = failures.values().filter_map(|(_, problem)| problem.clone()).collect();
-            inputs.warn(&mut warnings, "MirrorPodFailed", &problems);
+            warn(context, &mut warnings, "MirrorPodFailed", &problems);
             tokio::time::sleep(INTERVAL).await;
         }
     }
 
-    async fn carry_out(&self, inputs: &Inputs, step: &Step) -> Result<(), kube::Error> {
-        let client = &inputs.config.client;
+    async fn carry_out(&self, context: &Context, step: &Step) -> Result<(), kube::Error> {
+        let client = &context.config.client;
         let api = PodApi::new(client, step.pod());
         match step {
             Step::Create(pod) => {
-                let node = Api::<Node>::all(client.clone()).get(&inputs.config.node_name).await?;
+                let node = Api::<Node>::all(client.clone()).get(&context.config.node_name).await?;
                 let created = api.create(&mirror_of(pod, node)).await?;
                 self.remember(created);
             }
