@@ -103,10 +103,21 @@ impl VolumeError {
         let what = format!("{kind} {name:?}");
         move |cause| Self::Api { what, cause }
     }
+}
 
-    fn io(path: &Path) -> impl FnOnce(io::Error) -> Self {
-        let path = path.to_owned();
-        move |source| Self::Io { path, source }
+/// A [`VolumeError::Unmet`].
+fn unmet(message: impl Into<String>) -> VolumeError {
+    VolumeError::Unmet(message.into())
+}
+
+/// Turns the error of a file operation into a [`VolumeError::Io`], which names the file.
+trait AtPath<T> {
+    fn at_path(self, path: &Path) -> Result<T, VolumeError>;
+}
+
+impl<T> AtPath<T> for io::Result<T> {
+    fn at_path(self, path: &Path) -> Result<T, VolumeError> {
+        self.map_err(|source| VolumeError::Io { path: path.to_owned(), source })
     }
 }
 
@@ -166,7 +177,7 @@ impl Volumes {
             }
             return blocking(move || {
                 if let Some(path) = kubelet_dir.on_node(Path::new(&source.path)) {
-                    kubelet_dir.share().map_err(VolumeError::io(&path))?;
+                    kubelet_dir.share().at_path(&path)?;
                     source.path = path.to_string_lossy().into_owned();
                 }
                 host_path::set_up(&source)
@@ -183,9 +194,7 @@ impl Volumes {
             return blocking(move || {
                 let target = place(target)?;
                 match page_size {
-                    Some(size) => {
-                        huge_pages::mount(&source, &target, fs_group, size).map_err(VolumeError::io(&target))?
-                    }
+                    Some(size) => huge_pages::mount(&source, &target, fs_group, size).at_path(&target)?,
                     None => empty_dir::set_up(&source, &target, fs_group, memory)?,
                 }
                 Ok(target)
@@ -193,7 +202,7 @@ impl Volumes {
             .await;
         }
         let Some(target) = api_data_path(pod_dir, volume) else {
-            return Err(VolumeError::Unmet("the volume manager sets up volumes of this type".to_owned()));
+            return Err(unmet("the volume manager sets up volumes of this type"));
         };
         let entry = format!("volume/{}", volume.name);
         let uid = crate::pod::uid(pod);
@@ -216,7 +225,7 @@ impl Volumes {
                 }
                 atomic_writer::write(&target, &payload, fs_group)
             };
-            write().map_err(VolumeError::io(&target)).map(|()| target)
+            write().at_path(&target).map(|()| target)
         })
         .await
     }
@@ -233,7 +242,7 @@ impl Volumes {
         move |own| {
             create_parent(&own)?;
             let Some(relative) = relative else { return Ok(own) };
-            pod_view::place(&kubelet_dir, &uid, &relative, &own).map_err(VolumeError::io(&own))
+            pod_view::place(&kubelet_dir, &uid, &relative, &own).at_path(&own)
         }
     }
 
@@ -252,9 +261,9 @@ impl Volumes {
         self.certificates.forget(uid);
         let (kubelet_dir, uid, pod_dir) = (self.kubelet_dir.clone(), uid.to_owned(), pod_dir.to_owned());
         let remove = move || {
-            pod_view::remove(&kubelet_dir, &uid).map_err(VolumeError::io(&kubelet_dir.pod(&uid)))?;
-            linux::mount_point::unmount_below(&pod_dir).map_err(VolumeError::io(&pod_dir))?;
-            linux::files::remove_all(&pod_dir).map_err(VolumeError::io(&pod_dir))
+            pod_view::remove(&kubelet_dir, &uid).at_path(&kubelet_dir.pod(&uid))?;
+            linux::mount_point::unmount_below(&pod_dir).at_path(&pod_dir)?;
+            linux::files::remove_all(&pod_dir).at_path(&pod_dir)
         };
         blocking(remove).await
     }
@@ -304,7 +313,7 @@ fn found<K>(
     optional: bool,
 ) -> Result<Option<K>, VolumeError> {
     match answer {
-        Ok(None) if !optional => Err(VolumeError::Unmet(format!("{kind} \"{name}\" not found"))),
+        Ok(None) if !optional => Err(unmet(format!("{kind} \"{name}\" not found"))),
         Ok(object) => Ok(object),
         Err(error) => Err(VolumeError::api(kind, name)(error)),
     }
@@ -367,14 +376,12 @@ fn directory(pod_dir: &Path, kind: &str, name: &str) -> PathBuf {
 /// Volumes are open to every user, so the directories above them keep the node's other users out.
 pub(crate) fn create_parent(volume: &Path) -> Result<(), VolumeError> {
     let parent = volume.parent().unwrap_or(volume);
-    create_private(parent).map_err(VolumeError::io(parent))
+    create_private(parent).at_path(parent)
 }
 
 fn fs_group(pod: &Pod) -> Result<Option<u32>, VolumeError> {
     let group = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref()).and_then(|context| context.fs_group);
-    group
-        .map(|group| u32::try_from(group).map_err(|_| VolumeError::Unmet(format!("fsGroup {group} is not a group id"))))
-        .transpose()
+    group.map(|group| u32::try_from(group).map_err(|_| unmet(format!("fsGroup {group} is not a group id")))).transpose()
 }
 
 async fn blocking<T: Send + 'static>(
@@ -384,7 +391,7 @@ async fn blocking<T: Send + 'static>(
     let f: Box<dyn FnOnce() -> _ + Send> = Box::new(f);
     match tokio::task::spawn_blocking(f).await {
         Ok(result) => result,
-        Err(error) => Err(VolumeError::Unmet(format!("the volume task ended early: {error}"))),
+        Err(error) => Err(unmet(format!("the volume task ended early: {error}"))),
     }
 }
 

@@ -19,7 +19,7 @@ use proto::kubelet::csi::{self as messages, Empty};
 use tonic::{Code, Status};
 
 use super::plugin::{Amounts, Call, Cutoff, Needs, Plugin, Published, Staged, Statistics, VolumeSpec, sha256};
-use super::{KubeletDir, VolumeError, fs_group};
+use super::{AtPath as _, KubeletDir, VolumeError, fs_group, unmet};
 use crate::base::grpc::{self, unix};
 use values::capability;
 
@@ -70,7 +70,7 @@ impl Driver {
                 VolumeError::Refused(text)
             }
             Code::NotFound | Code::InvalidArgument => VolumeError::Unknown(text),
-            _ => VolumeError::Unmet(text),
+            _ => unmet(text),
         }
     }
 }
@@ -87,7 +87,7 @@ pub(super) struct Csi {
 }
 
 fn source(spec: &VolumeSpec) -> Result<&CSIPersistentVolumeSource, VolumeError> {
-    spec.source.csi.as_ref().ok_or_else(|| VolumeError::Unmet("the volume has no csi source".to_owned()))
+    spec.source.csi.as_ref().ok_or_else(|| unmet("the volume has no csi source"))
 }
 
 impl Csi {
@@ -236,7 +236,7 @@ impl Plugin for Csi {
                 .await
                 .is_err_and(|it| it.kind() == std::io::ErrorKind::NotFound)
             {
-                return Err(VolumeError::Unmet(format!(
+                return Err(unmet(format!(
                     "the CSI driver {} has published nothing at {}: its pod must mount /var/lib/kubelet from the node with \
                  mountPropagation: Bidirectional",
                     driver.name, request.target_path
@@ -297,8 +297,7 @@ impl Plugin for Csi {
             let driver = self.driver(&source.driver)?;
             if !driver.can(capability::STATISTICS) {
                 let (target, is_block) = (volume.target.to_owned(), volume.spec.is_block());
-                let read =
-                    move || crate::volumes::statistics::of_volume(&target, is_block).map_err(VolumeError::io(&target));
+                let read = move || crate::volumes::statistics::of_volume(&target, is_block).at_path(&target);
                 return super::plugins::on_thread(read).await.map(Some);
             }
             let request = messages::StatisticsRequest {

@@ -8,7 +8,7 @@ use std::path::Path;
 use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::EmptyDirVolumeSource;
 
-use super::{VolumeError, tmpfs};
+use super::{AtPath as _, VolumeError, tmpfs};
 
 pub(super) const DISK_MODE: u32 = 0o777;
 pub(super) const MEMORY_MODE: u32 = 0o1777;
@@ -35,7 +35,7 @@ pub(super) fn set_up(
             return Err(VolumeError::Unmet(message));
         }
     };
-    result.map_err(VolumeError::io(target))
+    result.at_path(target)
 }
 
 /// Creates the directory. An existing one keeps the mode and owner that containers gave it.

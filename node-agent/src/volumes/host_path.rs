@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::{HostPathVolumeSource, Pod};
 
-use super::VolumeError;
 use super::plugin::{Call, Plugin, Published, Staged, VolumeSpec};
 use super::plugins::on_thread;
+use super::{AtPath as _, VolumeError, unmet};
 
 /// A PersistentVolume with a `hostPath`. Containers get the path itself, so nothing is mounted on the node.
 pub(super) struct HostPathPlugin;
@@ -25,7 +25,7 @@ impl Plugin for HostPathPlugin {
 
     fn stage<'a>(&'a self, volume: Staged<'a>, _pod: &'a Pod) -> Call<'a> {
         let message = "a hostPath volume takes no mountOptions: remove them, or use a `local` volume";
-        let refusal = volume.spec.mount_options().first().map(|_| VolumeError::Unmet(message.to_owned()));
+        let refusal = volume.spec.mount_options().first().map(|_| unmet(message));
         Box::pin(std::future::ready(refusal.map_or(Ok(()), Err)))
     }
 
@@ -44,11 +44,11 @@ pub(super) fn set_up(source: &HostPathVolumeSource) -> Result<PathBuf, VolumeErr
     let path = PathBuf::from(&source.path);
     let kind = source.type_.as_deref().unwrap_or_default();
     match kind {
-        "" | "DirectoryOrCreate" => create_directories(&path).map_err(VolumeError::io(&path))?,
+        "" | "DirectoryOrCreate" => create_directories(&path).at_path(&path)?,
         "FileOrCreate" if !path.exists() => {
             let file = fs::OpenOptions::new().append(true).create(true).open(&path);
             let created = file.and_then(|file| file.set_permissions(Permissions::from_mode(0o644)));
-            created.map_err(VolumeError::io(&path))?;
+            created.at_path(&path)?;
         }
         _ => {}
     }
@@ -59,12 +59,12 @@ pub(super) fn set_up(source: &HostPathVolumeSource) -> Result<PathBuf, VolumeErr
         "Socket" => (FileType::is_socket, "socket file"),
         "CharDevice" => (FileType::is_char_device, "character device"),
         "BlockDevice" => (FileType::is_block_device, "block device"),
-        other => return Err(VolumeError::Unmet(format!("unknown hostPath type {other:?}"))),
+        other => return Err(unmet(format!("unknown hostPath type {other:?}"))),
     };
     if fs::metadata(&path).is_ok_and(|metadata| fits(&metadata.file_type())) {
         return Ok(path);
     }
-    Err(VolumeError::Unmet(format!("hostPath type check failed: {} is not a {expected}", source.path)))
+    Err(unmet(format!("hostPath type check failed: {} is not a {expected}", source.path)))
 }
 
 /// Creates what is missing of `path` with mode 0755, whatever the agent's umask.

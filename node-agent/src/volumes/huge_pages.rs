@@ -10,8 +10,8 @@ use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::EmptyDirVolumeSource;
 use nix::mount::MsFlags;
 
-use super::VolumeError;
 use super::empty_dir::{DISK_MODE, with_group};
+use super::{VolumeError, unmet};
 
 fn bytes(quantity: &str) -> Option<u64> {
     u64::try_from(quantity.parse::<Quantity>().ok()?.value()).ok().filter(|bytes| *bytes > 0)
@@ -27,13 +27,13 @@ pub(super) fn page_size(
     let size = match suffix {
         "" if limits.len() > 1 => {
             let message = "the pod has huge pages of several sizes: name one in the medium, as in HugePages-2Mi";
-            return Err(VolumeError::Unmet(message.to_owned()));
+            return Err(unmet(message));
         }
         "" => limits.keys().next().copied(),
         _ => suffix.strip_prefix('-').and_then(bytes).filter(|size| limits.contains_key(size)),
     };
     let fix = "give a container a limit like hugepages-2Mi";
-    size.map(Some).ok_or_else(|| VolumeError::Unmet(format!("the pod has no pages for the medium {medium:?}: {fix}")))
+    size.map(Some).ok_or_else(|| unmet(format!("the pod has no pages for the medium {medium:?}: {fix}")))
 }
 
 /// Mounts the file system, unless it is there.

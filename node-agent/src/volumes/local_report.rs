@@ -20,9 +20,9 @@ use tokio::time::timeout;
 
 use super::plugins::device::MKFS_EXT4;
 use super::plugins::local::pool::Pool;
-use super::plugins::{loop_device, on_thread, unmet};
+use super::plugins::{loop_device, on_thread};
 use super::tasks::{self, runner::Runner};
-use super::{VolumeError, VolumeManager};
+use super::{VolumeError, VolumeManager, unmet};
 use crate::base::api_errors::ErrorLog;
 use crate::base::config::Config;
 use crate::pod::table::PodTable;

@@ -7,8 +7,8 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{ConfigMap, DownwardAPIVolumeFile, KeyToPath, Pod, Secret};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::VolumeError;
 use super::limits::VolumeSize;
+use super::{VolumeError, unmet};
 use crate::pod::field_ref::{self, Facts};
 
 const DEFAULT_MODE: u32 = 0o644;
@@ -85,12 +85,12 @@ pub(super) fn downward_api(
         } else if let Some(reference) = &item.resource_field_ref {
             let name = reference.container_name.as_deref().unwrap_or_default();
             let container = crate::pod::container(pod, name)
-                .ok_or_else(|| VolumeError::Unmet(format!("resourceFieldRef names no container {name:?}")))?;
+                .ok_or_else(|| unmet(format!("resourceFieldRef names no container {name:?}")))?;
             field_ref::resource(container, facts, reference)
         } else {
             continue;
         };
-        let content = value.map_err(|error| VolumeError::Unmet(error.to_string()))?.into_bytes();
+        let content = value.map_err(|error| unmet(error.to_string()))?.into_bytes();
         size.add(&item.path, &content)?;
         add(&mut payload, &item.path, content, access.with(item.mode, item.user))?;
     }
@@ -119,7 +119,7 @@ fn select(
                 add(&mut payload, &item.path, value.to_vec(), access.with(item.mode, item.user))?;
             }
             None if optional => {}
-            None => return Err(VolumeError::Unmet(format!("{missing}: {}", item.key))),
+            None => return Err(unmet(format!("{missing}: {}", item.key))),
         }
     }
     Ok(payload)
@@ -129,10 +129,10 @@ fn select(
 pub(super) fn add(payload: &mut Payload, path: &str, content: Vec<u8>, access: Access) -> Result<(), VolumeError> {
     let parts: Vec<&str> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
     if path.starts_with('/') || parts.contains(&"..") || parts.first().is_none_or(|first| first.starts_with("..")) {
-        return Err(VolumeError::Unmet(format!("{path:?} is not a relative path below the volume")));
+        return Err(unmet(format!("{path:?} is not a relative path below the volume")));
     }
     let mode = access.mode.and_then(|mode| u32::try_from(mode).ok()).unwrap_or(DEFAULT_MODE) & 0o777;
-    let user = |user| u32::try_from(user).map_err(|_| VolumeError::Unmet(format!("{user} is not a user id")));
+    let user = |user| u32::try_from(user).map_err(|_| unmet(format!("{user} is not a user id")));
     payload.insert(parts.join("/"), File { content, mode, user: access.user.map(user).transpose()? });
     Ok(())
 }

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
 use super::plugins::on_thread;
-use super::{VolumeError, blocking};
+use super::{AtPath as _, VolumeError, blocking};
 
 /// One call of a plugin. The text of its error is shown in the pod's Events.
 pub(crate) type Call<'a, T = ()> = BoxFuture<'a, Result<T, VolumeError>>;
@@ -150,7 +150,7 @@ pub(crate) trait Plugin: Send + Sync {
     /// Makes the volume available at the target, which the plugin creates.
     fn publish<'a>(&'a self, volume: Published<'a>, _pod: &'a Pod) -> Call<'a> {
         let (staging, target) = (volume.staging.to_owned(), volume.target.to_owned());
-        Box::pin(blocking(move || mount_point::bind(&staging, &target).map_err(VolumeError::io(&target))))
+        Box::pin(blocking(move || mount_point::bind(&staging, &target).at_path(&target)))
     }
 
     /// What containers get of a published volume.
@@ -161,13 +161,13 @@ pub(crate) trait Plugin: Send + Sync {
     /// Leaves the target absent, or an empty directory or file that is not a mount point.
     fn unpublish<'a>(&'a self, volume: Published<'a>) -> Call<'a> {
         let target = volume.target.to_owned();
-        Box::pin(blocking(move || mount_point::unmount(&target).map_err(VolumeError::io(&target))))
+        Box::pin(blocking(move || mount_point::unmount(&target).at_path(&target)))
     }
 
     /// Leaves the staging directory empty and not a mount point.
     fn unstage<'a>(&'a self, volume: Staged<'a>) -> Call<'a> {
         let staging = volume.staging.to_owned();
-        Box::pin(blocking(move || mount_point::unmount(&staging).map_err(VolumeError::io(&staging))))
+        Box::pin(blocking(move || mount_point::unmount(&staging).at_path(&staging)))
     }
 
     /// Whether a published volume needs `stage` and `publish` again. It may overlap with the other calls.
@@ -194,9 +194,7 @@ pub(crate) trait Plugin: Send + Sync {
     /// The usage, if it is known. Unlike the other calls, it may overlap with them.
     fn statistics<'a>(&'a self, volume: Published<'a>) -> Call<'a, Option<Statistics>> {
         let (target, is_block) = (self.path(volume), volume.spec.is_block());
-        Box::pin(on_thread(move || {
-            crate::volumes::statistics::of_volume(&target, is_block).map(Some).map_err(VolumeError::io(&target))
-        }))
+        Box::pin(on_thread(move || crate::volumes::statistics::of_volume(&target, is_block).map(Some).at_path(&target)))
     }
 }
 

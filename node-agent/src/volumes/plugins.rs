@@ -23,8 +23,8 @@ pub use loop_device::detach_loop_devices;
 use network_file_system::NetworkFileSystem;
 pub(super) use program::SYSTEM_PATH;
 
-use super::VolumeError;
 use super::plugin::{Plugin, VolumeSpec};
+use super::{VolumeError, unmet};
 use crate::base::config::Config;
 
 /// The first plugin that recognises a volume handles it.
@@ -39,10 +39,6 @@ pub(super) fn built_in(config: &Arc<Config>) -> Vec<Arc<dyn Plugin>> {
         Arc::new(NetworkFileSystem::new(Engine::GlusterFs, config)),
         Arc::new(NetworkFileSystem::new(Engine::CephFs, config)),
     ]
-}
-
-pub(super) fn unmet(message: impl Into<String>) -> VolumeError {
-    VolumeError::Unmet(message.into())
 }
 
 /// The ID of a volume that is staged once for its PersistentVolume, or for the pod that declares it.

@@ -17,7 +17,7 @@ use rustls::pki_types::pem::PemObject;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::VolumeError;
+use super::{VolumeError, unmet};
 use crate::pod::{name, namespace, uid};
 
 /// The pauses while a quick signer is waited for, in milliseconds.
@@ -123,13 +123,11 @@ impl Certificates {
                     *pending = None;
                 }
                 let (kind, reason, message) = (&refusal.type_, &refusal.reason, &refusal.message);
-                return Err(VolumeError::Unmet(format!(
-                    "the PodCertificateRequest {name} is {kind}: {reason}: {message}"
-                )));
+                return Err(unmet(format!("the PodCertificateRequest {name} is {kind}: {reason}: {message}")));
             }
         }
         let fix = format!("check that a controller for the signer {signer} runs");
-        Err(VolumeError::Unmet(format!("the PodCertificateRequest {name} is not issued yet: {fix}")))
+        Err(unmet(format!("the PodCertificateRequest {name} is not issued yet: {fix}")))
     }
 
     async fn request(
@@ -158,9 +156,7 @@ impl Certificates {
                 "unverifiedUserAnnotations": source.user_annotations,
             },
         });
-        let failed = |error: &dyn std::fmt::Display| {
-            VolumeError::Unmet(format!("cannot create a PodCertificateRequest: {error}"))
-        };
+        let failed = |error: &dyn std::fmt::Display| unmet(format!("cannot create a PodCertificateRequest: {error}"));
         let request: PodCertificateRequest = serde_json::from_value(request).map_err(|error| failed(&error))?;
         let created = api.create(&PostParams::default(), &request).await.map_err(|error| failed(&error))?;
         Ok(Pending { name: created.metadata.name.unwrap_or_default(), key, created: Instant::now() })

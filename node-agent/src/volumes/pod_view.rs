@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use k8s_openapi::api::core::v1::Volume;
 use linux::{files, mount_point};
 
-use super::{KubeletDir, VolumeError};
+use super::{AtPath as _, KubeletDir, VolumeError};
 use crate::base::files::create_private;
 
 /// The parent of a pod's `emptyDir` volumes, below its directory.
@@ -53,11 +53,11 @@ pub(super) fn place(directory: &KubeletDir, uid: &str, relative: &str, own: &Pat
 /// Creates the pod's directory, and mounts each source at its relative path unless it is there already.
 pub(super) fn create(directory: &KubeletDir, uid: &str, volumes: &[(String, PathBuf)]) -> Result<(), VolumeError> {
     let pod = directory.pod(uid);
-    create_private(&pod.join("volumes")).map_err(VolumeError::io(&pod))?;
+    create_private(&pod.join("volumes")).at_path(&pod)?;
     for (relative, source) in volumes {
         let target = pod.join(relative);
         if !mount_point::is_same(source, &target) {
-            directory.share().and_then(|()| mount_point::bind(source, &target)).map_err(VolumeError::io(&target))?;
+            directory.share().and_then(|()| mount_point::bind(source, &target)).at_path(&target)?;
         }
     }
     Ok(())

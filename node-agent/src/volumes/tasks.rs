@@ -28,10 +28,9 @@ use tokio::runtime::Handle;
 use self::attempt::Attempt;
 use self::repository::ResticContext;
 pub(super) use self::shared::engines;
-use super::VolumeError;
 use super::plugins::local::pool::{Pool, Volume};
 use super::plugins::program::Program;
-use super::plugins::unmet;
+use super::{AtPath as _, VolumeError, unmet};
 use crate::volumes::local_report::Inputs;
 
 const CP: Program = Program { name: "cp", package: "coreutils" };
@@ -82,7 +81,7 @@ impl Work {
     /// An empty directory on the pool's disk, for work on this volume.
     fn directory(&self, volume: &Volume) -> Result<WorkDirectory, VolumeError> {
         let path = self.pool.file(&volume.handle, "work");
-        std::fs::create_dir(&path).map_err(VolumeError::io(&path))?;
+        std::fs::create_dir(&path).at_path(&path)?;
         Ok(WorkDirectory(path))
     }
 }

@@ -13,7 +13,7 @@ use serde_json::json;
 use tokio::sync::watch;
 
 use super::{Csi, Driver};
-use crate::volumes::VolumeError;
+use crate::volumes::{VolumeError, unmet};
 
 const NODE_IDS: &str = "csi.volume.kubernetes.io/nodeid";
 /// After a restart of the agent, drivers get this long to register before they are removed from the CSINode.
@@ -79,7 +79,7 @@ impl Csi {
 
     fn error(&self, error: kube::Error) -> VolumeError {
         match error {
-            kube::Error::Api(status) if [403, 422].contains(&status.code) => VolumeError::Unmet(status.message.clone()),
+            kube::Error::Api(status) if [403, 422].contains(&status.code) => unmet(status.message.clone()),
             error => VolumeError::api("the Node or CSINode", &self.node_name)(error),
         }
     }
@@ -133,7 +133,7 @@ fn node_patch(node: &Node, drivers: &[Driver]) -> Result<Option<serde_json::Valu
             Some(old) => {
                 let message =
                     format!("a driver reports {key}={value}, but the node's label is {old}: remove the label");
-                return Err(VolumeError::Unmet(message));
+                return Err(unmet(message));
             }
         }
     }

@@ -19,8 +19,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{Csi, Driver};
 use crate::base::plugin_registration::{Handler, get_info, notify};
-use crate::volumes::VolumeError;
 use crate::volumes::kubelet_dir::REGISTRY;
+use crate::volumes::{VolumeError, unmet};
 
 /// Polling takes none of the machine's few inotify instances.
 const SCAN_PERIOD: Duration = Duration::from_millis(500);
@@ -153,7 +153,7 @@ impl Csi {
         let mut driver = self.inspect(socket, info).await?;
         driver.info = driver.call("NodeGetInfo", &Empty {}).await?;
         if driver.info.node_id.is_empty() {
-            return Err(VolumeError::Unmet("the driver's NodeGetInfo returned no node ID".to_owned()));
+            return Err(unmet("the driver's NodeGetInfo returned no node ID"));
         }
         self.add_driver(driver.clone()).await?;
         Ok(driver)
@@ -161,7 +161,7 @@ impl Csi {
 
     async fn inspect(&self, socket: &Path, info: PluginInfo) -> Result<Driver, VolumeError> {
         if !info.versions.iter().any(|version| version.trim_start_matches('v').starts_with("1.")) {
-            return Err(VolumeError::Unmet(format!("this node needs CSI 1.x, not {:?}", info.versions)));
+            return Err(unmet(format!("this node needs CSI 1.x, not {:?}", info.versions)));
         }
         let named = Path::new(&info.endpoint);
         let endpoint = match info.endpoint.is_empty() {

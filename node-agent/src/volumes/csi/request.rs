@@ -12,7 +12,7 @@ use super::Driver;
 use super::values::{access, capability};
 use crate::pod::{name, namespace, uid};
 use crate::volumes::plugin::VolumeSpec;
-use crate::volumes::{VolumeError, service_account_token};
+use crate::volumes::{VolumeError, service_account_token, unmet};
 
 pub(super) const TOKENS: &str = "csi.storage.k8s.io/serviceAccount.tokens";
 
@@ -94,10 +94,10 @@ pub(super) async fn secrets(
     let api: Api<Secret> = Api::namespaced(client.clone(), namespace);
     let full_name = format!("{namespace}/{name}");
     let secret = api.get_opt(name).await.map_err(VolumeError::api("the Secret", &full_name))?;
-    let secret = secret.ok_or_else(|| VolumeError::Unmet(format!("secret {full_name:?} not found: create it")))?;
+    let secret = secret.ok_or_else(|| unmet(format!("secret {full_name:?} not found: create it")))?;
     let mut values = BTreeMap::new();
     for (key, value) in secret.data.unwrap_or_default() {
-        let binary = |_| VolumeError::Unmet(format!("the key {key:?} of the Secret {full_name:?} must be UTF-8 text"));
+        let binary = |_| unmet(format!("the key {key:?} of the Secret {full_name:?} must be UTF-8 text"));
         let text = String::from_utf8(value.0).map_err(binary)?;
         values.insert(key, text);
     }

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use super::VolumeManager;
 use super::guard::Guards;
-use crate::volumes::{VolumeError, blocking};
+use crate::volumes::{AtPath as _, VolumeError, blocking};
 
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -77,15 +77,14 @@ impl VolumeManager {
         }
         let (manager, own, all) = (self.clone(), guards.clone(), wishes.clone());
         let guarded = blocking(move || {
-            own.arm_all(&all, deadline, |staging| manager.operations.cutoff(staging))
-                .map_err(VolumeError::io(own.dir()))
+            own.arm_all(&all, deadline, |staging| manager.operations.cutoff(staging)).at_path(own.dir())
         });
         let guarded = guarded.await?;
         self.guarded.send_if_modified(|before| std::mem::replace(before, guarded.clone()) != guarded);
         for (staging, _) in wishes.iter().filter(|(staging, wish)| **wish == Some(false) && guarded.contains(*staging))
         {
             if tokio::time::timeout(REPORT_TIMEOUT, self.report()).await.is_ok_and(|reported| reported.is_ok()) {
-                guards.disarm(staging).map_err(VolumeError::io(guards.dir()))?;
+                guards.disarm(staging).at_path(guards.dir())?;
             }
         }
         Ok(())

@@ -20,7 +20,7 @@ use crate::volumes::kubelet_dir::remove_empty_tree;
 use crate::volumes::plugin::{Cutoff, Needs, Plugin, Published, Staged, VolumeSpec, sha256};
 use crate::volumes::plugins::on_thread;
 use crate::volumes::plugins::program::Program;
-use crate::volumes::{KubeletDir, VolumeError, blocking};
+use crate::volumes::{AtPath as _, KubeletDir, VolumeError, blocking, unmet};
 
 /// Not a system call of the agent: a thread that waits for a dead volume cannot be killed, and would keep the agent from exiting.
 const SYNC: Program = Program { name: "sync", package: "coreutils" };
@@ -255,7 +255,7 @@ impl Operations {
         let directory = self.records_dir.clone();
         blocking(move || {
             remove_mount_point(&path)?;
-            records::remove(&directory, &record.staging).map_err(VolumeError::io(&directory))
+            records::remove(&directory, &record.staging).at_path(&directory)
         })
         .await?;
         self.records.send_modify(|records| drop(records.remove(staging)));
@@ -293,7 +293,7 @@ impl Operations {
     fn plugin(&self, record: &Record) -> Result<Arc<dyn Plugin>, VolumeError> {
         let name = &record.plugin;
         let plugin = self.plugins.iter().find(|plugin| plugin.name() == name.as_str()).cloned();
-        plugin.ok_or_else(|| VolumeError::Unmet(format!("this release lacks the plugin {name}: upgrade the node")))
+        plugin.ok_or_else(|| unmet(format!("this release lacks the plugin {name}: upgrade the node")))
     }
 
     fn change(&self, staging: &str, change: impl FnOnce(&mut Record)) {
@@ -340,7 +340,7 @@ impl Operations {
     async fn save(&self, staging: &str) -> Result<(), VolumeError> {
         let Some(record) = self.record(staging) else { return Ok(()) };
         let directory = self.records_dir.clone();
-        blocking(move || records::save(&directory, &record).map_err(VolumeError::io(&directory))).await
+        blocking(move || records::save(&directory, &record).at_path(&directory)).await
     }
 
     async fn create_directory(&self, path: &Path) -> Result<(), VolumeError> {
@@ -348,7 +348,7 @@ impl Operations {
         blocking(move || {
             // `mkdir` would wait for the server of a mount that hangs.
             let create = || if mount_point::is_mounted(&path)? { Ok(()) } else { create_private(&path) };
-            directory.share().and_then(|()| create()).map_err(VolumeError::io(&path))
+            directory.share().and_then(|()| create()).at_path(&path)
         })
         .await
     }
@@ -373,7 +373,7 @@ fn check(records: &Records, placement: &Placement, released: &CancellationToken)
             if *target == placement.target && (!is_same_volume || other.spec.inline_in != spec.inline_in) {
                 let name = &spec.name;
                 let message = format!("an inline volume and a PersistentVolume are both named {name:?}: rename one");
-                return Err(VolumeError::Unmet(message));
+                return Err(unmet(message));
             }
             let is_exclusive = spec.has_access_mode("ReadWriteOncePod");
             if is_same_volume && is_exclusive && other.pod_uid != *pod_uid && other.spec.name == spec.name {
@@ -388,9 +388,9 @@ fn check(records: &Records, placement: &Placement, released: &CancellationToken)
 
 /// Removes an empty directory, an empty file or a link, and then its parent if that is empty. Data is never removed.
 fn remove_mount_point(path: &Path) -> Result<(), VolumeError> {
-    if mount_point::is_mounted(path).map_err(VolumeError::io(path))? {
+    if mount_point::is_mounted(path).at_path(path)? {
         let path = path.display();
-        return Err(VolumeError::Unmet(format!("{path} is still mounted: check the driver's log, or unmount it")));
+        return Err(unmet(format!("{path} is still mounted: check the driver's log, or unmount it")));
     }
     let removed = match path.symlink_metadata() {
         Err(_) => Ok(()),

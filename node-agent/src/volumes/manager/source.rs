@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::pod::{all_containers, ephemeral_containers, name, namespace, uid};
 use crate::volumes::plugin::VolumeSpec;
-use crate::volumes::{VolumeError, is_api_data};
+use crate::volumes::{VolumeError, is_api_data, unmet};
 
 apimachinery::view! {
     /// What many kinds of volume source have in common.
@@ -152,7 +152,7 @@ fn inline(pod: &Pod, volume: &Volume) -> Result<VolumeSpec, VolumeError> {
         name: volume.name.clone(),
         inline_in: Some(uid(pod).to_owned()),
         annotations: BTreeMap::new(),
-        source: client::decoders::from_value(&fields).map_err(|error| VolumeError::Unmet(error.to_string()))?,
+        source: client::decoders::from_value(&fields).map_err(|error| unmet(error.to_string()))?,
         git_repo: volume.git_repo.clone(),
     })
 }
@@ -162,7 +162,7 @@ pub(super) fn unsupported(spec: &VolumeSpec) -> VolumeError {
     let source: Value = json!(spec.source);
     let mut fields = source.as_object().into_iter().flatten();
     let removed = fields.find_map(|(field, _)| Some((field.as_str(), csi_translation::removed_type(field)?)));
-    VolumeError::Unmet(match removed {
+    unmet(match removed {
         Some((field, advice)) => format!("the volume type {field} is not supported: {advice}"),
         None => "this node does not support the volume's type: use a CSI driver for this storage".to_owned(),
     })
@@ -182,7 +182,7 @@ pub(super) fn check_mode(pod: &Pod, volume: &Volume, spec: &VolumeSpec) -> Resul
             "the volume has volumeMode Filesystem: list it in volumeMounts, not in volumeDevices",
         ),
     };
-    if is_wrong { Err(VolumeError::Unmet(message.to_owned())) } else { Ok(()) }
+    if is_wrong { Err(unmet(message)) } else { Ok(()) }
 }
 
 pub(super) fn check_not_held(spec: &VolumeSpec) -> Result<(), VolumeError> {

@@ -12,8 +12,7 @@ use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 
 use super::program::Program;
-use super::unmet;
-use crate::volumes::VolumeError;
+use crate::volumes::{AtPath as _, VolumeError, unmet};
 
 pub(in crate::volumes) const MKFS_EXT4: Program = Program { name: "mkfs.ext4", package: "e2fsprogs" };
 const BLKID: Program = Program { name: "blkid", package: "util-linux" };
@@ -91,13 +90,13 @@ pub(in crate::volumes) fn bind(directory: &Path, target: &Path, options: &[Strin
     if let Some(option) = others.first() {
         return Err(unmet(format!("the mount option {option:?} does not apply to a directory: remove it")));
     }
-    mount_point::bind(directory, target).map_err(VolumeError::io(directory))?;
+    mount_point::bind(directory, target).at_path(directory)?;
     if flags.is_empty() {
         return Ok(());
     }
     let flags = flags | MsFlags::MS_BIND | MsFlags::MS_REMOUNT;
     let remounted = nix::mount::mount(None::<&str>, target, None::<&str>, flags, None::<&str>);
-    remounted.map_err(io::Error::from).map_err(VolumeError::io(target))
+    remounted.map_err(io::Error::from).at_path(target)
 }
 
 /// Mounts a device that belongs to the user, after formatting it if it is blank. `fs_type` may be empty.
@@ -107,11 +106,11 @@ pub(in crate::volumes) fn format_and_mount(
     fs_type: &str,
     options: &[String],
 ) -> Result<(), VolumeError> {
-    if mount_point::is_mounted(target).map_err(VolumeError::io(target))? {
+    if mount_point::is_mounted(target).at_path(target)? {
         return Ok(());
     }
     let name = device.display();
-    if is_blank(device).map_err(VolumeError::io(device))? {
+    if is_blank(device).at_path(device)? {
         if parse(options).0.contains(MsFlags::MS_RDONLY) {
             return Err(unmet(format!("{name} is blank, and a read-only volume is not formatted: remove readOnly")));
         }

@@ -16,9 +16,9 @@ use nix::mount::MsFlags;
 use nix::sched::CloneFlags;
 
 use super::program::Program;
-use super::{id_by_name, on_thread, unmet};
-use crate::volumes::VolumeError;
+use super::{id_by_name, on_thread};
 use crate::volumes::plugin::{Call, Plugin, Published, Staged, Statistics, VolumeSpec};
+use crate::volumes::{AtPath as _, VolumeError, unmet};
 
 const GIT: Program = Program { name: "git", package: "git" };
 const NOBODY: u32 = 65534;
@@ -62,14 +62,14 @@ impl Plugin for GitRepo {
 
     fn publish<'a>(&'a self, volume: Published<'a>, _pod: &'a Pod) -> Call<'a> {
         let (source, target) = (volume.staging.join(VOLUME), volume.target.to_owned());
-        Box::pin(on_thread(move || mount_point::bind(&source, &target).map_err(VolumeError::io(&target))))
+        Box::pin(on_thread(move || mount_point::bind(&source, &target).at_path(&target)))
     }
 
     fn unstage<'a>(&'a self, volume: Staged<'a>) -> Call<'a> {
         let staging = volume.staging.to_owned();
         Box::pin(on_thread(move || {
             let removed = [STATE, SCRATCH, VOLUME].iter().try_for_each(|name| remove_all(&staging.join(name)));
-            removed.map_err(VolumeError::io(&staging))
+            removed.at_path(&staging)
         }))
     }
 
@@ -90,7 +90,7 @@ async fn stage(source: GitRepoVolumeSource, staging: PathBuf, limits: Limits) ->
     }
     let (directory, commands) = (directory(&source)?, commands(&source)?);
     let (own, old) = (scratch.clone(), volume.clone());
-    on_thread(move || remove_all(&old).and_then(|()| prepare(&own)).map_err(VolumeError::io(&own))).await?;
+    on_thread(move || remove_all(&old).and_then(|()| prepare(&own)).at_path(&own)).await?;
     let mut cloned = Ok(());
     for arguments in commands {
         if cloned.is_ok() {
@@ -99,8 +99,8 @@ async fn stage(source: GitRepoVolumeSource, staging: PathBuf, limits: Limits) ->
         }
     }
     on_thread(move || {
-        let finished = cloned.and_then(|()| finish(&scratch, &directory, &volume).map_err(VolumeError::io(&volume)));
-        finished.and(remove_all(&scratch).map_err(VolumeError::io(&scratch)))
+        let finished = cloned.and_then(|()| finish(&scratch, &directory, &volume).at_path(&volume));
+        finished.and(remove_all(&scratch).at_path(&scratch))
     })
     .await
 }

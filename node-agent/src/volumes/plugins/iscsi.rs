@@ -14,10 +14,10 @@ use linux::mount_point;
 use node_agent_network::locks::Locks;
 
 use super::program::Program;
-use super::{check_characters, device, loop_device, on_thread, read_secret, short_hash, unmet};
+use super::{check_characters, device, loop_device, on_thread, read_secret, short_hash};
 use crate::base::config::Config;
-use crate::volumes::VolumeError;
 use crate::volumes::plugin::{Call, Cutoff, Needs, Plugin, Published, Staged, VolumeSpec};
+use crate::volumes::{AtPath as _, VolumeError, unmet};
 
 const ISCSIADM: Program = Program { name: "iscsiadm", package: "open-iscsi (or iscsi-initiator-utils)" };
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -141,7 +141,7 @@ impl Target {
     /// Makes the kernel forget the disk and its cached blocks. The LUN may be another disk when it is next used.
     fn delete_disk(&self) -> Result<(), VolumeError> {
         let Some(file) = self.scsi_device().map(|lun| lun.join("delete")) else { return Ok(()) };
-        fs::write(&file, "1").map_err(VolumeError::io(&file))
+        fs::write(&file, "1").at_path(&file)
     }
 
     /// The LUN's block device, once the kernel has found it.
@@ -159,7 +159,7 @@ impl Target {
 
     fn log_in(&self, chap: &[(&'static str, String)]) -> Result<(), VolumeError> {
         ISCSIADM.find()?;
-        fs::create_dir_all(&self.records).map_err(VolumeError::io(&self.records))?;
+        fs::create_dir_all(&self.records).at_path(&self.records)?;
         // The scan for another LUN of the agent's session has found this one, too.
         let is_own_session = entries(&self.records).any(|record| name_of(&record).starts_with("login "));
         if is_own_session && !self.lun_record().exists() {
@@ -205,12 +205,12 @@ impl Target {
     /// Ends the agent's sessions, unless another LUN of the target is staged.
     fn log_out(&self) -> Result<(), VolumeError> {
         if let Some(disk) = self.disk() {
-            fs::File::open(&disk).and_then(|disk| disk.sync_all()).map_err(VolumeError::io(&disk))?;
+            fs::File::open(&disk).and_then(|disk| disk.sync_all()).at_path(&disk)?;
         }
         let own = self.lun_record();
         if entries(&self.records).any(|record| record != own && name_of(&record).starts_with("lun ")) {
             self.delete_disk()?;
-            return linux::files::remove_all(&own).map_err(VolumeError::io(&own));
+            return linux::files::remove_all(&own).at_path(&own);
         }
         for record in entries(&self.records) {
             if let Some(portal) = name_of(&record).strip_prefix("login ") {
@@ -222,7 +222,7 @@ impl Target {
                 self.node(&portal, &["-o", "delete"], &[0, NOT_FOUND])?;
             }
         }
-        linux::files::remove_all(&self.records).map_err(VolumeError::io(&self.records))
+        linux::files::remove_all(&self.records).at_path(&self.records)
     }
 }
 
@@ -239,7 +239,7 @@ fn name_of(path: &Path) -> String {
 }
 
 fn touch(path: &Path) -> Result<(), VolumeError> {
-    fs::File::options().append(true).create(true).open(path).map(drop).map_err(VolumeError::io(path))
+    fs::File::options().append(true).create(true).open(path).map(drop).at_path(path)
 }
 
 fn source(spec: &VolumeSpec) -> Result<&ISCSIPersistentVolumeSource, VolumeError> {
@@ -280,19 +280,16 @@ impl Iscsi {
         let (own, staging) = (target.clone(), volume.staging.to_owned());
         on_thread(move || {
             if own.is_offline() {
-                mount_point::detach(&staging).map_err(VolumeError::io(&staging))?;
+                mount_point::detach(&staging).at_path(&staging)?;
                 own.delete_disk()?;
-                fs::write(own.lun_record(), "").map_err(VolumeError::io(&own.records))?;
+                fs::write(own.lun_record(), "").at_path(&own.records)?;
             }
             own.log_in(&chap)
         })
         .await?;
         drop(turn);
         let disk = wait_for_disk(&target).await?;
-        on_thread(move || {
-            fs::write(target.lun_record(), target.disk_identity()).map_err(VolumeError::io(&target.records))
-        })
-        .await?;
+        on_thread(move || fs::write(target.lun_record(), target.disk_identity()).at_path(&target.records)).await?;
         if volume.spec.is_block() {
             return Ok(());
         }
@@ -352,7 +349,7 @@ impl Plugin for Iscsi {
             if self.is_offline(volume.spec).await? {
                 return Err(VolumeError::Waiting("the disk is offline, and is attached again".to_owned()));
             }
-            on_thread(move || mount_point::bind_over(&from, &target).map_err(VolumeError::io(&target))).await
+            on_thread(move || mount_point::bind_over(&from, &target).at_path(&target)).await
         })
     }
 
@@ -372,7 +369,7 @@ impl Plugin for Iscsi {
         Box::pin(async move {
             let staging = volume.staging.to_owned();
             let unmount = move || {
-                mount_point::unmount(&staging).map_err(VolumeError::io(&staging))?;
+                mount_point::unmount(&staging).at_path(&staging)?;
                 mount_point::end_copies(&staging);
                 Ok(())
             };

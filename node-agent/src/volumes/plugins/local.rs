@@ -22,11 +22,11 @@ use linux::mount_point;
 use pool::{Pool, Volume};
 
 use super::loop_device::LoopDevice;
-use super::{device, on_thread, unmet};
+use super::{device, on_thread};
 use crate::base::config::Config;
 use crate::base::files::create_private;
-use crate::volumes::VolumeError;
 use crate::volumes::plugin::{Call, Plugin, Published, Staged, Statistics, VolumeSpec};
+use crate::volumes::{AtPath as _, VolumeError, unmet};
 
 /// Any user of a pod may write to a new volume, as with k3s' default class.
 const ROOT_MODE: u32 = 0o777;
@@ -80,7 +80,7 @@ impl Plugin for Local {
         Box::pin(on_thread(move || {
             let volume = volume?;
             let source = if volume.form == Form::Block { attach(&volume)?.path } else { staging };
-            mount_point::bind(&source, &target).map_err(VolumeError::io(&target))
+            mount_point::bind(&source, &target).at_path(&target)
         }))
     }
 
@@ -103,7 +103,7 @@ impl Plugin for Local {
         Box::pin(on_thread(move || {
             let volume = volume?;
             let statistics = crate::volumes::statistics::of_volume(&target, volume.form == Form::Block);
-            let mut statistics = statistics.map_err(VolumeError::io(&target))?;
+            let mut statistics = statistics.at_path(&target)?;
             if volume.form == Form::Directory {
                 let usage = linux::disk_usage::of_tree(&volume.path());
                 (statistics.bytes.used, statistics.inodes.used) =
@@ -134,7 +134,7 @@ fn stage(volume: &Volume, spec: &VolumeSpec, staging: &Path, released: &Cancella
     let claim =
         spec.source.claim_ref.as_ref().and_then(|it| Some(format!("{}/{}", it.namespace.as_ref()?, it.name.as_ref()?)));
     let claim = claim.unwrap_or_default();
-    let _turn = volume.take_room(&claim, capacity(spec)).map_err(VolumeError::io(&volume.path()))?;
+    let _turn = volume.take_room(&claim, capacity(spec)).at_path(&volume.path())?;
     // Keeps a wrapper mounted from one step to the next.
     let image = volume.image()?;
     if volume.end_reading()? && volume.form == Form::FileSystem {
@@ -163,7 +163,7 @@ fn stage(volume: &Volume, spec: &VolumeSpec, staging: &Path, released: &Cancella
 }
 
 fn stage_file_system(volume: &Volume, options: &[String], staging: &Path) -> Result<(), VolumeError> {
-    if !mount_point::is_mounted(staging).map_err(VolumeError::io(staging))? {
+    if !mount_point::is_mounted(staging).at_path(staging)? {
         let device = attach(volume)?;
         ext4::check_if_marked(&device.path)?;
         ext4::mount(&device.path, staging, options)?;
@@ -179,10 +179,10 @@ fn stage_file_system(volume: &Volume, options: &[String], staging: &Path) -> Res
     // Databases refuse a directory that is not empty. This fails if e2fsck has put something there.
     std::fs::remove_dir(staging.join("lost+found")).ok();
     if !volume.was_used() && std::fs::read_dir(staging).is_ok_and(|mut entries| entries.next().is_none()) {
-        let root = std::fs::File::open(staging).map_err(VolumeError::io(staging))?;
+        let root = std::fs::File::open(staging).at_path(staging)?;
         match root.set_permissions(std::fs::Permissions::from_mode(ROOT_MODE)).and_then(|()| root.sync_all()) {
             Err(error) if error.kind() == std::io::ErrorKind::ReadOnlyFilesystem => {}
-            result => result.map_err(VolumeError::io(staging))?,
+            result => result.at_path(staging)?,
         }
     }
     Ok(())
@@ -194,19 +194,17 @@ fn release(device: &LoopDevice, staging: &Path) -> Result<(), VolumeError> {
         mount_point::end_copies(staging);
         create_private(staging)
     });
-    unmounted.map_err(VolumeError::io(staging))?;
+    unmounted.at_path(staging)?;
     device::wait_until_unused(&device.path);
     Ok(())
 }
 
 fn unstage(volume: Option<&Volume>, staging: &Path) -> Result<(), VolumeError> {
-    mount_point::unmount(staging).map_err(VolumeError::io(staging))?;
+    mount_point::unmount(staging).at_path(staging)?;
     let block = volume.filter(|volume| volume.form == Form::Block);
     let Some(volume) = block.filter(|volume| volume.path().exists()) else { return Ok(()) };
     let image = volume.image()?;
-    LoopDevice::find(&image.path)
-        .and_then(|device| device.map_or(Ok(()), LoopDevice::detach))
-        .map_err(VolumeError::io(&volume.path()))
+    LoopDevice::find(&image.path).and_then(|device| device.map_or(Ok(()), LoopDevice::detach)).at_path(&volume.path())
 }
 
 fn expand(volume: &Volume, capacity: u64) -> Result<(), VolumeError> {
@@ -223,7 +221,7 @@ fn expand(volume: &Volume, capacity: u64) -> Result<(), VolumeError> {
 
 /// Makes the device and the file system as large as the image.
 fn finish_growing(volume: &Volume, device: &LoopDevice) -> Result<(), VolumeError> {
-    device.update_size().map_err(VolumeError::io(&device.path))?;
+    device.update_size().at_path(&device.path)?;
     if volume.form == Form::FileSystem {
         ext4::grow(&device.path)?;
     }

@@ -8,10 +8,10 @@ use kontiki_api::shared_storage::Engine;
 use kube::Api;
 
 use super::network_mount::{self, Source};
-use super::{id_by_name, read_secret, unmet};
+use super::{id_by_name, read_secret};
 use crate::base::config::Config;
-use crate::volumes::VolumeError;
 use crate::volumes::plugin::{Call, Needs, Plugin, Published, Staged, Statistics, VolumeSpec};
+use crate::volumes::{VolumeError, unmet};
 
 pub(super) struct NetworkFileSystem {
     engine: Engine,

@@ -13,10 +13,10 @@ use kontiki_api::shared_storage::{Engine, Share};
 use linux::mount_point;
 
 use super::program::Program;
-use super::{check_characters, on_thread, short_hash, unmet};
+use super::{check_characters, on_thread, short_hash};
 use crate::base::config::Config;
-use crate::volumes::VolumeError;
 use crate::volumes::plugin::{Published, Statistics};
+use crate::volumes::{AtPath as _, VolumeError, unmet};
 
 const MOUNT: Program = Program { name: "mount", package: "mount" };
 const MOUNT_NFS: Program = Program { name: "mount.nfs", package: "nfs-common (or nfs-utils)" };
@@ -77,7 +77,7 @@ impl Source {
                 // In a file, so that it is in no command line.
                 let file = key.as_ref().map(|key| {
                     let written = linux::files::write_atomically(&path, key.trim().as_bytes(), 0o600);
-                    written.map(|()| KeyFile(path.clone())).map_err(VolumeError::io(&path))
+                    written.map(|()| KeyFile(path.clone())).at_path(&path)
                 });
                 let file = file.transpose()?;
                 run(&cephfs(source, client, file.as_ref().map(|file| file.0.as_path()), options)?, target)
@@ -132,7 +132,7 @@ fn has_daemon(staging: &Path) -> bool {
 /// Whether a file system is mounted there that is not known to be dead.
 async fn is_usable(staging: &Path) -> Result<bool, VolumeError> {
     let staging = staging.to_owned();
-    if !mount_point::is_mounted(&staging).map_err(VolumeError::io(&staging))? {
+    if !mount_point::is_mounted(&staging).at_path(&staging)? {
         return Ok(false);
     }
     tokio::time::timeout(CHECK_TIMEOUT, on_thread(move || Ok(!is_dead(&staging)))).await.unwrap_or(Ok(true))
@@ -150,7 +150,7 @@ pub(super) async fn stage(
     }
     let (source, config, options, staging) = (source.await?, config.clone(), options.to_vec(), staging.to_owned());
     on_thread(move || {
-        mount_point::detach(&staging).map_err(VolumeError::io(&staging))?;
+        mount_point::detach(&staging).at_path(&staging)?;
         source.mount(&config, &options, &staging)
     })
     .await
@@ -162,10 +162,10 @@ pub(super) async fn publish(volume: Published<'_>) -> Result<(), VolumeError> {
     }
     let (staging, target) = (volume.staging.to_owned(), volume.target.to_owned());
     on_thread(move || {
-        match mount_point::is_mounted(&target).map_err(VolumeError::io(&target))? {
+        match mount_point::is_mounted(&target).at_path(&target)? {
             true if mount_point::is_same(&staging, &target) => return Ok(()),
             true => {}
-            false => std::fs::create_dir_all(&target).map_err(VolumeError::io(&target))?,
+            false => std::fs::create_dir_all(&target).at_path(&target)?,
         }
         // A dead mount is covered: unmounting it would show an empty directory to a container that starts meanwhile.
         let mut command = MOUNT.command()?;
@@ -183,7 +183,7 @@ pub(super) async fn is_broken(volume: Published<'_>) -> Result<bool, VolumeError
 pub(super) async fn unstage(staging: &Path) -> Result<(), VolumeError> {
     let staging = staging.to_owned();
     // The kernel removes the mount before it waits for the server, so the next call succeeds.
-    let unmount = on_thread(move || mount_point::unmount(&staging).map_err(VolumeError::io(&staging)));
+    let unmount = on_thread(move || mount_point::unmount(&staging).at_path(&staging));
     let result = tokio::time::timeout(UNMOUNT_TIMEOUT, unmount).await;
     result.unwrap_or_else(|_| Err(unmet("the server does not respond to the unmount")))
 }
@@ -191,10 +191,7 @@ pub(super) async fn unstage(staging: &Path) -> Result<(), VolumeError> {
 /// Not at the target: a call that waits for the server keeps its mount busy, and the pod could not be deleted.
 pub(super) async fn statistics(staging: &Path) -> Result<Option<Statistics>, VolumeError> {
     let staging = staging.to_owned();
-    on_thread(move || {
-        crate::volumes::statistics::of_volume(&staging, false).map(Some).map_err(VolumeError::io(&staging))
-    })
-    .await
+    on_thread(move || crate::volumes::statistics::of_volume(&staging, false).map(Some).at_path(&staging)).await
 }
 
 /// The command that mounts a volume; the mount point follows the arguments.
@@ -220,7 +217,7 @@ fn run(mount: &Mount, target: &Path) -> Result<(), VolumeError> {
     let outcome = program.run(program.command()?.args(arguments).arg(target), MOUNT_TIMEOUT);
     let mounted = outcome.and_then(|outcome| outcome.require(&[0])).and_then(|outcome| {
         // Otherwise pods would write to the node's disk.
-        match mount_point::is_mounted(target).map_err(VolumeError::io(target))? {
+        match mount_point::is_mounted(target).at_path(target)? {
             true => Ok(()),
             false => Err(unmet(format!("{} mounted nothing: {}", program.name, outcome.output))),
         }

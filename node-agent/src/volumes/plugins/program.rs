@@ -12,8 +12,7 @@ use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::fs::MemfdFlags;
 use rustix::process::{Pid, PidfdFlags, Signal};
 
-use super::unmet;
-use crate::volumes::VolumeError;
+use crate::volumes::{VolumeError, unmet};
 
 /// Where programs are looked for, after the agent's `PATH`.
 pub(in crate::volumes) const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";

@@ -8,10 +8,9 @@ use kontiki_api::shared_storage::{DRIVER, Engine, Share};
 
 use super::network_file_system::ceph_key;
 use super::network_mount::{self, Source};
-use super::unmet;
 use crate::base::config::Config;
-use crate::volumes::VolumeError;
 use crate::volumes::plugin::{Call, Cutoff, Needs, Plugin, Published, Staged, Statistics, VolumeSpec};
+use crate::volumes::{VolumeError, unmet};
 
 pub(super) struct Shared {
     config: Arc<Config>,

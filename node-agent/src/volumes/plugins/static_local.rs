@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use k8s_openapi::api::core::v1::Pod;
 use linux::mount_point;
 
-use super::{device, id_by_name, on_thread, unmet};
-use crate::volumes::VolumeError;
+use super::{device, id_by_name, on_thread};
 use crate::volumes::plugin::{Call, Plugin, Published, Staged, VolumeSpec};
+use crate::volumes::{AtPath as _, VolumeError, unmet};
 
 pub(super) struct StaticLocal;
 
@@ -33,7 +33,7 @@ impl Plugin for StaticLocal {
     fn publish<'a>(&'a self, volume: Published<'a>, _pod: &'a Pod) -> Call<'a> {
         let source = if volume.spec.is_block() { path(volume.spec) } else { volume.staging.to_owned() };
         let target = volume.target.to_owned();
-        Box::pin(on_thread(move || mount_point::bind(&source, &target).map_err(VolumeError::io(&source))))
+        Box::pin(on_thread(move || mount_point::bind(&source, &target).at_path(&source)))
     }
 
     fn applies_fs_group(&self, spec: &VolumeSpec) -> bool {

@@ -11,8 +11,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
-use crate::volumes::VolumeError;
-use crate::volumes::plugins::unmet;
+use crate::volumes::{VolumeError, unmet};
 
 /// So many attempts of one kind work at a time, and so many more that have worked for [`LONG`].
 const TURNS: usize = 2;

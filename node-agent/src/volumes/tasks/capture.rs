@@ -22,11 +22,10 @@ use super::copy::reflink::Reflink;
 use super::copy::{self, Source};
 use super::repository::DATA;
 use super::target::mount;
-use crate::volumes::VolumeError;
 use crate::volumes::plugins::local::ext4;
 use crate::volumes::plugins::local::image::Image;
 use crate::volumes::plugins::local::pool::Volume;
-use crate::volumes::plugins::unmet;
+use crate::volumes::{AtPath as _, VolumeError, unmet};
 
 const READ_ONLY: [&str; 5] = ["ro", "nodev", "nosuid", "noexec", "errors=continue"];
 /// What a slow node copies in a second.
@@ -137,7 +136,7 @@ impl Captured {
     fn show(&self, image: &Image, file: &Path) -> Result<(), VolumeError> {
         match self.form {
             Form::FileSystem => mount(file, &self.data, &READ_ONLY),
-            _ => image.bind(file, &self.data).map_err(VolumeError::io(&self.data)),
+            _ => image.bind(file, &self.data).at_path(&self.data),
         }
     }
 
@@ -177,7 +176,7 @@ impl Captured {
         let flags = MountFlags::BIND | MountFlags::RDONLY | MountFlags::NODEV | MountFlags::NOSYMFOLLOW;
         mount_point::bind(path, &self.data)
             .and_then(|()| Ok(rustix::mount::mount_remount(&self.data, flags, "")?))
-            .map_err(VolumeError::io(path))
+            .at_path(path)
     }
 
     /// Fails if the backup must be given up. Call it while restic runs, and once more when it has ended.

@@ -18,14 +18,13 @@ use node_agent_runtime::runtime::ContainerState;
 use self::reflink::Reflink;
 use super::pause::Pause;
 use super::{CP, Work};
-use crate::volumes::VolumeError;
 use crate::volumes::manager::Held;
 use crate::volumes::plugins::local::image::{create_file, extents};
 use crate::volumes::plugins::local::pool::Volume;
 use crate::volumes::plugins::local::wrapper;
 use crate::volumes::plugins::loop_device::LoopDevice;
 use crate::volumes::plugins::program::Program;
-use crate::volumes::plugins::unmet;
+use crate::volumes::{AtPath as _, VolumeError, unmet};
 
 const FSTRIM: Program = Program { name: "fstrim", package: "util-linux" };
 const COPY_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
@@ -71,7 +70,7 @@ pub(super) fn run(work: &Work, from: &str, to: &NewVolume, pause_seconds: u32) -
     work.check()?;
     if shares_blocks {
         let marker = work.pool.file(&to.handle, "shares");
-        fs::write(&marker, bytes.to_string()).map_err(VolumeError::io(&marker))?;
+        fs::write(&marker, bytes.to_string()).at_path(&marker)?;
     }
     new.adopt(&data, wrapped.is_some(), &to.claim, is_new_image && to.form == Form::FileSystem)
 }
@@ -82,7 +81,7 @@ fn require_room(work: &Work, bytes: u64) -> Result<(), VolumeError> {
 
 /// Flushes the file system that this is in.
 pub(super) fn flush(path: &Path) -> Result<(), VolumeError> {
-    File::open(path).and_then(|it| Ok(rustix::fs::syncfs(it)?)).map_err(VolumeError::io(path))
+    File::open(path).and_then(|it| Ok(rustix::fs::syncfs(it)?)).at_path(path)
 }
 
 pub(super) fn require_data(volume: &Volume) -> Result<(), VolumeError> {
@@ -96,7 +95,7 @@ pub(super) fn written_bytes(volume: &Volume) -> Result<u64, VolumeError> {
         return Ok(disk_usage::of_tree(&volume.path()).bytes.unsigned_abs());
     }
     let image = volume.image()?;
-    let extents = File::open(&image.path).and_then(|file| extents(&file)).map_err(VolumeError::io(&volume.path()))?;
+    let extents = File::open(&image.path).and_then(|file| extents(&file)).at_path(&volume.path())?;
     Ok(extents.iter().map(|(start, end)| end - start).sum())
 }
 
@@ -134,7 +133,7 @@ impl<'a> Source<'a> {
         require_data(volume)?;
         let held = work.tokio.block_on(work.node.manager.hold(DRIVER, &volume.handle));
         let is_used = match volume.form {
-            Form::FileSystem => mount_point::is_mounted(&held.staging).map_err(VolumeError::io(&held.staging))?,
+            Form::FileSystem => mount_point::is_mounted(&held.staging).at_path(&held.staging)?,
             Form::Block | Form::Directory => !held.pods.is_empty(),
         };
         let source = Self { work, volume, pause_seconds, is_used, held };
@@ -188,14 +187,14 @@ impl<'a> Source<'a> {
             return Ok(());
         }
         flush(staging)?;
-        let disk = rustix::fs::statvfs(staging).map_err(|error| VolumeError::io(staging)(error.into()))?;
+        let disk = rustix::fs::statvfs(staging).map_err(io::Error::from).at_path(staging)?;
         let used = (disk.f_blocks - disk.f_bfree) * disk.f_frsize;
         if written_bytes(self.volume)? < used + DELETED_BYTES_MAX || !pool.has_room(used) {
             return Ok(());
         }
         let trimmed = FSTRIM.run(FSTRIM.command()?.arg(staging), COPY_TIMEOUT);
         let image = File::options().write(true).open(&path);
-        image.and_then(|image| wrapper::reserve(&image, 0..image.metadata()?.len())).map_err(VolumeError::io(&path))?;
+        image.and_then(|image| wrapper::reserve(&image, 0..image.metadata()?.len())).at_path(&path)?;
         trimmed?.require(&[0]).map(drop)
     }
 
@@ -207,7 +206,7 @@ impl<'a> Source<'a> {
                 let image = self.volume.image()?;
                 LoopDevice::find(&image.path)
                     .and_then(|device| device.map_or(Ok(()), |it| File::open(&it.path)?.sync_all()))
-                    .map_err(VolumeError::io(&self.volume.path()))
+                    .at_path(&self.volume.path())
             }
             Form::FileSystem | Form::Directory => Ok(()),
         }
@@ -276,14 +275,14 @@ fn freezers(work: &Work, held: &Held) -> Result<Vec<PathBuf>, VolumeError> {
 
 /// `to` is a new file, or an image of zeros. Returns whether it has become a reflink.
 fn copy_file(from: &Path, to: &Path, check: Check<'_>) -> Result<bool, VolumeError> {
-    let source = File::open(from).map_err(VolumeError::io(from))?;
+    let source = File::open(from).at_path(from)?;
     let copy = if to.exists() { File::options().write(true).open(to) } else { create_file(to, Some(&source)) };
-    let copy = copy.map_err(VolumeError::io(to))?;
+    let copy = copy.at_path(to)?;
     if rustix::fs::ioctl_ficlone(&copy, &source).is_ok() {
         return Ok(true);
     }
     let lengthen = || copy.set_len(source.metadata()?.len().max(copy.metadata()?.len()));
-    lengthen().map_err(VolumeError::io(to))?;
+    lengthen().at_path(to)?;
     // Reading ahead would put reserved blocks into the cache, where they pass for written ones.
     rustix::fs::fadvise(&source, 0, None, rustix::fs::Advice::Random).ok();
     let copy_piece = |start: u64, length: u64| {
@@ -292,10 +291,10 @@ fn copy_file(from: &Path, to: &Path, check: Check<'_>) -> Result<bool, VolumeErr
         let mut piece = io::BufReader::with_capacity(1 << 20, (&source).take(length));
         if io::copy(&mut piece, &mut &copy)? == length { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
     };
-    for (mut start, end) in extents(&source).map_err(VolumeError::io(from))? {
+    for (mut start, end) in extents(&source).at_path(from)? {
         while start < end {
             check()?;
-            copy_piece(start, (end - start).min(PIECE_BYTES)).map_err(VolumeError::io(to))?;
+            copy_piece(start, (end - start).min(PIECE_BYTES)).at_path(to)?;
             start += PIECE_BYTES;
         }
     }

@@ -8,8 +8,7 @@ use kontiki_api::volume_backup::annotation::{AFTER, BEFORE, CONTAINER};
 
 use super::Work;
 use crate::pod::{all_containers, containers, name, table::Entry, uid};
-use crate::volumes::VolumeError;
-use crate::volumes::plugins::unmet;
+use crate::volumes::{VolumeError, unmet};
 
 const TIMEOUT: Duration = Duration::from_secs(300);
 

@@ -12,9 +12,8 @@ use std::time::{Duration, Instant};
 use kontiki_api::reason::PAUSE_EXCEEDED;
 
 use super::SHELL;
-use crate::volumes::VolumeError;
 use crate::volumes::plugins::program::Program;
-use crate::volumes::plugins::unmet;
+use crate::volumes::{VolumeError, unmet};
 
 const FSFREEZE: Program = Program { name: "fsfreeze", package: "util-linux" };
 const POLL: Duration = Duration::from_millis(1);

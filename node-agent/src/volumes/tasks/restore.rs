@@ -13,9 +13,8 @@ use linux::files::remove_all;
 use super::repository::{self, DATA, Fault, Parts, Restic};
 use super::target::Target;
 use super::{CP, Work};
-use crate::volumes::VolumeError;
 use crate::volumes::plugins::local::pool::Volume;
-use crate::volumes::plugins::unmet;
+use crate::volumes::{AtPath as _, VolumeError, unmet};
 
 /// The extension of the directory in the pool that holds a restore's [`Parts`]. It stays as long as the task does.
 pub(super) const PARTS: &str = "parts";
@@ -47,7 +46,7 @@ pub(super) fn run(work: &Work, task: &RestoreTask, is_rehearsal: bool) -> Result
     }
     let restore = Restore { work, restic, snapshot, volume, capacity: task.to.capacity, directory: directory.path() };
     let target = restore.fill()?;
-    remove_all(&kept).map_err(VolumeError::io(&kept))?;
+    remove_all(&kept).at_path(&kept)?;
     if !is_rehearsal {
         target.adopt(work, &task.to.claim)?;
     }
@@ -98,7 +97,7 @@ impl Restore<'_> {
         linux::mount_point::unmount_below(&own)
             .and_then(|()| remove_all(&own))
             .and_then(|()| fs::create_dir(&own))
-            .map_err(VolumeError::io(&own))?;
+            .at_path(&own)?;
         Target::prepare(&self.volume, self.capacity, &own)
     }
 

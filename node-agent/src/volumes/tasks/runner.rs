@@ -23,9 +23,9 @@ use tokio_util::sync::CancellationToken;
 use super::attempt::{Attempt, Report, Turns};
 use super::restore::PARTS;
 use super::{Inputs, Work, WorkDirectory, shared};
-use crate::volumes::VolumeError;
 use crate::volumes::plugins::local::pool::Pool;
-use crate::volumes::plugins::{on_thread, unmet};
+use crate::volumes::plugins::on_thread;
+use crate::volumes::{AtPath as _, VolumeError, unmet};
 
 /// Each attempt has a thread, also while it waits for its turn. This many of each kind have one.
 const BEGUN_MAX: usize = 32;
@@ -75,7 +75,7 @@ impl Runner {
         let (pool, mounts) = (Pool::of(&node.config.dir), shared::mounts_dir(&node.config));
         let clean = move || {
             pool.files("work").into_iter().for_each(|(_, path)| drop(WorkDirectory(path)));
-            mount_point::unmount_below(&mounts).map_err(VolumeError::io(&mounts))
+            mount_point::unmount_below(&mounts).at_path(&mounts)
         };
         on_thread(clean).await.ok();
         let (entries, running, attempts, turns) = Default::default();

@@ -15,10 +15,9 @@ use linux::mount_point;
 
 use super::{SHELL, Work};
 use crate::base::config::Config;
-use crate::volumes::VolumeError;
 use crate::volumes::plugins::network_mount::{Source, client_of};
 use crate::volumes::plugins::program::Program;
-use crate::volumes::plugins::unmet;
+use crate::volumes::{AtPath as _, VolumeError, unmet};
 
 const GLUSTER: Program = Program { name: "gluster", package: "glusterfs-server" };
 const GLUSTERD: Program = Program { name: "glusterd", package: "glusterfs-server" };
@@ -50,7 +49,7 @@ impl Mounted {
             return Err(unmet(format!("the volume handle {handle:?} is not valid")));
         }
         let mounted = Self(mounts_dir(&work.node.config).join(handle));
-        fs::create_dir_all(&mounted.0).map_err(VolumeError::io(&mounted.0))?;
+        fs::create_dir_all(&mounted.0).at_path(&mounted.0)?;
         // They are meant for the pods.
         let options = Vec::from_iter(share.options.iter().filter(|option| *option != "ro").cloned());
         Source::of_share(share, share.path.clone(), key).mount(&work.node.config, &options, &mounted.0)?;

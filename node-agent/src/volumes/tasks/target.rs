@@ -8,12 +8,11 @@ use linux::mount_point;
 
 use super::repository::DATA;
 use super::{Work, copy};
-use crate::volumes::VolumeError;
 use crate::volumes::plugins::local::ext4;
 use crate::volumes::plugins::local::image::Image;
 use crate::volumes::plugins::local::pool::Volume;
 use crate::volumes::plugins::loop_device::LoopDevice;
-use crate::volumes::plugins::unmet;
+use crate::volumes::{AtPath as _, VolumeError, unmet};
 
 const IMAGE: &str = "image";
 
@@ -26,8 +25,8 @@ pub(super) struct Target {
 }
 
 pub(super) fn mount(image: &Path, target: &Path, options: &[&str]) -> Result<(), VolumeError> {
-    fs::create_dir(target).map_err(VolumeError::io(target))?;
-    let device = LoopDevice::attach(image, false).map_err(VolumeError::io(image))?;
+    fs::create_dir(target).at_path(target)?;
+    let device = LoopDevice::attach(image, false).at_path(image)?;
     ext4::mount(&device.path, target, &Vec::from_iter(options.iter().map(|option| (*option).to_owned())))
 }
 
@@ -45,8 +44,8 @@ impl Target {
             Form::Block => {
                 let image = volume.create_image(&file, capacity)?;
                 // So that its length says what was restored.
-                fs::write(&image.path, "").map_err(VolumeError::io(&file))?;
-                image.bind(&image.path, &data).map_err(VolumeError::io(&data))?;
+                fs::write(&image.path, "").at_path(&file)?;
+                image.bind(&image.path, &data).at_path(&data)?;
                 Some(image)
             }
             Form::Directory => None,
@@ -68,7 +67,7 @@ impl Target {
         if self.image.is_some() {
             copy::flush(&data)?;
             // A program that another thread is starting may still have the directory open.
-            mount_point::detach(&data).map_err(VolumeError::io(&data))?;
+            mount_point::detach(&data).at_path(&data)?;
             mount_point::end_copies(&data);
         }
         copy::flush(&self.directory)?;

@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use super::super::device::{self, FORMAT_TIMEOUT, MKFS_EXT4};
 use super::super::program::Program;
-use super::super::unmet;
-use crate::volumes::VolumeError;
+use crate::volumes::{AtPath as _, VolumeError, unmet};
 
 const E2FSCK: Program = Program { name: "e2fsck", package: "e2fsprogs" };
 const RESIZE2FS: Program = Program { name: "resize2fs", package: "e2fsprogs" };
@@ -52,7 +51,7 @@ pub(in crate::volumes) fn last_mount(image: &Path) -> std::io::Result<(u32, u16)
 pub(in crate::volumes) fn check_if_marked(device: &Path) -> Result<(), VolumeError> {
     let mut state = [0];
     let read = std::fs::File::open(device).and_then(|file| file.read_exact_at(&mut state, STATE_OFFSET));
-    read.map_err(VolumeError::io(device))?;
+    read.at_path(device)?;
     if state[0] & HAS_ERRORS == 0 { Ok(()) } else { check(device) }
 }
 

@@ -36,11 +36,10 @@ use ring::rand::SystemRandom;
 use rustix::fs::{Advice, Mode, OFlags};
 
 use super::super::loop_device::LoopDevice;
-use super::super::unmet;
 use super::image::{self, Image};
 use super::wrapper::{self, Wrapper, punch, reserve};
 use super::{ROOT_MODE, ext4, tombstones};
-use crate::volumes::VolumeError;
+use crate::volumes::{AtPath as _, VolumeError, unmet};
 
 const ID: &str = "pool";
 const TOMBSTONES: &str = "deleted";
@@ -141,7 +140,7 @@ impl Pool {
 
     /// Fails unless so many bytes are free, or can be freed from the trash. A request that cannot be met leaves the trash alone.
     pub(in crate::volumes) fn require_room(&self, bytes: u64) -> Result<(), VolumeError> {
-        let available_now = || self.available(0).map_err(VolumeError::io(&self.directory));
+        let available_now = || self.available(0).at_path(&self.directory);
         let mut available = available_now()?;
         if bytes > available {
             available = available.saturating_add(self.trash_usage().bytes.unsigned_abs());
@@ -327,7 +326,7 @@ impl Volume {
     pub(super) fn end_reading(&self) -> Result<bool, VolumeError> {
         let marker = self.file("reading");
         let existed = marker.exists();
-        remove_all(&marker).map(|()| existed).map_err(VolumeError::io(&marker))
+        remove_all(&marker).map(|()| existed).at_path(&marker)
     }
 
     fn file(&self, extension: &str) -> PathBuf {
@@ -345,12 +344,12 @@ impl Volume {
             return Err(VolumeError::Waiting("the volume has yet to be recovered from the node's trash".to_owned()));
         }
         let path = self.path();
-        if path.try_exists().map_err(VolumeError::io(&path))? {
+        if path.try_exists().at_path(&path)? {
             return Ok(());
         }
         let is_ours = self.pool.id().is_ok_and(|id| provisioned_in == Some(id.as_str()));
         let tombstones = self.pool.directory.join(TOMBSTONES);
-        if tombstones::contain(&tombstones, &self.handle).map_err(VolumeError::io(&tombstones))? {
+        if tombstones::contain(&tombstones, &self.handle).at_path(&tombstones)? {
             return Err(unmet(
                 "the volume's data was deleted with its claim, which a restore of the cluster has brought back: run `kontiki \
                  volume restore`, or delete the claim and its pods to start with an empty volume",
@@ -363,9 +362,9 @@ impl Volume {
             )));
         }
         let new = self.file("new");
-        remove_all(&new).map_err(VolumeError::io(&new))?;
+        remove_all(&new).at_path(&new)?;
         let created = match self.form {
-            Form::Directory => create_directory(&new).map(|()| false).map_err(VolumeError::io(&new)),
+            Form::Directory => create_directory(&new).map(|()| false).at_path(&new),
             Form::FileSystem | Form::Block => self.create_image(&new, capacity).map(|image| image.wrapper.is_some()),
         };
         if created.is_err() {
@@ -373,7 +372,7 @@ impl Volume {
         }
         let path = self.path_if(created?);
         // `mark_used` makes the name durable.
-        fs::rename(&new, &path).map_err(VolumeError::io(&path))
+        fs::rename(&new, &path).at_path(&path)
     }
 
     /// Makes `new` an image, or a wrapper with one.
@@ -381,13 +380,13 @@ impl Volume {
         let size = image_size(capacity, self.form == Form::Block);
         self.pool.require_room(size.saturating_sub(self.pool.credit))?;
         let create_plain = || image::create_file(new, None)?.set_len(size).map(|()| Image::plain(new));
-        let image = self.create_wrapped(new, size).map_or_else(create_plain, Ok).map_err(VolumeError::io(new))?;
+        let image = self.create_wrapped(new, size).map_or_else(create_plain, Ok).at_path(new)?;
         if self.form == Form::FileSystem {
             ext4::format(&image.path, capacity, self.pool.credit > 0)?;
         }
-        let file = File::options().write(true).open(&image.path).map_err(VolumeError::io(new))?;
+        let file = File::options().write(true).open(&image.path).at_path(new)?;
         let unreserved = if image.wrapper.is_some() || self.pool.credit > 0 { 0 } else { size };
-        reserve(&file, 0..unreserved).and_then(|()| file.sync_all()).map_err(VolumeError::io(new))?;
+        reserve(&file, 0..unreserved).and_then(|()| file.sync_all()).at_path(new)?;
         Ok(image)
     }
 
@@ -474,20 +473,20 @@ impl Volume {
         }
         let (path, size) = (self.path(), image_size(capacity, self.form == Form::Block));
         let image = self.image()?;
-        let old = fs::metadata(&image.path).map_err(VolumeError::io(&path))?.len();
+        let old = fs::metadata(&image.path).at_path(&path)?.len();
         if size <= old {
             return Ok(());
         }
         self.pool.require_room(size - old)?;
         self.mark("grow")?;
         if let Some(wrapper) = &image.wrapper {
-            return wrapper.grow_image(size).map_err(VolumeError::io(&path));
+            return wrapper.grow_image(size).at_path(&path);
         }
-        let file = File::options().write(true).open(&path).map_err(VolumeError::io(&path))?;
+        let file = File::options().write(true).open(&path).at_path(&path)?;
         let reserved = reserve(&file, 0..size);
         // Setting the old length frees what a failed reservation has taken.
         let resized = file.set_len(if reserved.is_ok() { size } else { old });
-        reserved.and(resized).and_then(|()| file.sync_all()).map_err(VolumeError::io(&path))
+        reserved.and(resized).and_then(|()| file.sync_all()).at_path(&path)
     }
 
     pub(in crate::volumes) fn is_growing(&self) -> bool {
@@ -496,7 +495,7 @@ impl Volume {
 
     pub(in crate::volumes) fn mark_grown(&self) -> Result<(), VolumeError> {
         let marker = self.file("grow");
-        remove_all(&marker).map_err(VolumeError::io(&marker))
+        remove_all(&marker).at_path(&marker)
     }
 
     pub(in crate::volumes) fn was_used(&self) -> bool {
@@ -528,13 +527,13 @@ impl Volume {
         if may_be_larger {
             self.mark("grow")?;
         }
-        fs::rename(data, self.path_if(is_wrapper)).and_then(|()| self.pool.sync()).map_err(VolumeError::io(data))
+        fs::rename(data, self.path_if(is_wrapper)).and_then(|()| self.pool.sync()).at_path(data)
     }
 
     fn mark(&self, extension: &str) -> Result<(), VolumeError> {
         let marker = self.file(extension);
         let created = if marker.exists() { Ok(()) } else { fs::write(&marker, "") };
-        created.and_then(|()| self.pool.sync()).map_err(VolumeError::io(&marker))
+        created.and_then(|()| self.pool.sync()).at_path(&marker)
     }
 }
 

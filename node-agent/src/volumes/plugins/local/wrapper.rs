@@ -23,8 +23,7 @@ use sys::{extents, loop_device::AUTOCLEAR};
 use super::super::device::FORMAT_TIMEOUT;
 use super::super::loop_device::LoopDevice;
 use super::super::program::Program;
-use super::super::unmet;
-use crate::volumes::VolumeError;
+use crate::volumes::{AtPath as _, VolumeError, unmet};
 
 const MKFS: Program = Program { name: "mkfs.xfs", package: "xfsprogs" };
 /// Smaller images are copied quickly, and a wrapper would add much to their size.
@@ -126,8 +125,8 @@ pub(in crate::volumes) struct Wrapper {
 impl Wrapper {
     /// Makes the new file `path` a wrapper around an image of zeros.
     pub(super) fn create(path: &Path, name: &str, size: u64, form: Form, is_sparse: bool) -> Result<Self, VolumeError> {
-        let file = open_file(path).map_err(VolumeError::io(path))?;
-        file.set_len(size_for(size)).map_err(VolumeError::io(path))?;
+        let file = open_file(path).at_path(path)?;
+        file.set_len(size_for(size)).at_path(path)?;
         let mut command = MKFS.command()?;
         for option in LATER_OPTIONS {
             let dry_run = MKFS.run(MKFS.command()?.args(["-N", option]).arg(path), FORMAT_TIMEOUT)?;
@@ -137,9 +136,9 @@ impl Wrapper {
         command.args(["-s", if form == Form::Block { "size=512" } else { "size=4096" }]);
         MKFS.run(command.args(["-q", "-K"]).args(LAYOUT.split(' ')).arg(path), FORMAT_TIMEOUT)?.require(&[0])?;
         let reserved = if is_sparse { 0 } else { size_for(size) };
-        reserve(&file, 0..reserved).and_then(|()| file.sync_all()).map_err(VolumeError::io(path))?;
+        reserve(&file, 0..reserved).and_then(|()| file.sync_all()).at_path(path)?;
         let wrapper = Self::open(path, name)?;
-        open_file(&wrapper.image()).and_then(|_| wrapper.grow_image(size)).map_err(VolumeError::io(path))?;
+        open_file(&wrapper.image()).and_then(|_| wrapper.grow_image(size)).at_path(path)?;
         Ok(wrapper)
     }
 

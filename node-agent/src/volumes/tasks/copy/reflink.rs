@@ -10,11 +10,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 
 use super::merge;
-use crate::volumes::VolumeError;
 use crate::volumes::plugins::local::image::{Image, create_file};
 use crate::volumes::plugins::local::pool::Volume;
-use crate::volumes::plugins::unmet;
 use crate::volumes::tasks::SHELL;
+use crate::volumes::{AtPath as _, VolumeError, unmet};
 
 /// With less free space, the shell acts. It is more than a disk writes between two looks.
 const FLOOR_MAX: u64 = 256 << 20;
@@ -48,8 +47,7 @@ impl Reflink {
         kept_free: u64,
     ) -> Result<Self, VolumeError> {
         let (image, in_pool) = (volume.image()?, volume.path());
-        let failed = |error| VolumeError::io(&in_pool)(error);
-        let loan = image.wrapper.as_ref().map(|wrapper| wrapper.begin_loan()).transpose().map_err(failed)?;
+        let loan = image.wrapper.as_ref().map(|wrapper| wrapper.begin_loan()).transpose().at_path(&in_pool)?;
         let path = match &image.wrapper {
             Some(wrapper) => {
                 volume.mark_borrowing()?;
@@ -57,11 +55,11 @@ impl Reflink {
             }
             None => directory.join("image"),
         };
-        let original = File::options().read(true).write(true).open(&image.path).map_err(failed)?;
+        let original = File::options().read(true).write(true).open(&image.path).at_path(&in_pool)?;
         // An earlier agent may have left one.
         fs::remove_file(&path).ok();
-        let file = create_file(&path, Some(&original)).map_err(failed)?;
-        let length = original.metadata().map_err(failed)?.len();
+        let file = create_file(&path, Some(&original)).at_path(&in_pool)?;
+        let length = original.metadata().at_path(&in_pool)?.len();
         let mut reflink =
             Self { path, image, volume: volume.clone(), kept_free, original, file, length, guard: None, loan };
         reflink.require_room()?;
@@ -96,7 +94,7 @@ impl Reflink {
     }
 
     fn require_room(&self) -> Result<(), VolumeError> {
-        let room = self.room().map_err(VolumeError::io(&self.volume.path()))?;
+        let room = self.room().at_path(&self.volume.path())?;
         if room >= self.floor() / 2 * 3 { Ok(()) } else { Err(self.lack_of_room()) }
     }
 

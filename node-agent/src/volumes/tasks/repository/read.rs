@@ -8,8 +8,7 @@ use kontiki_api::snapshot::Snapshot;
 use kontiki_api::volume_backup::annotation::VERSION;
 
 use super::restic::{Check, Restic};
-use crate::volumes::VolumeError;
-use crate::volumes::plugins::unmet;
+use crate::volumes::{AtPath as _, VolumeError, unmet};
 
 const NAMED_MAX: usize = 5;
 
@@ -64,7 +63,7 @@ pub(in crate::volumes::tasks) fn restore(
     check: Check<'_>,
 ) -> Result<Result<(), Fault>, VolumeError> {
     restic.attempt.report.set_activity(&format!("restoring the backup {}", snapshot.summary().id));
-    let target = std::path::absolute(target).map_err(VolumeError::io(target))?;
+    let target = std::path::absolute(target).at_path(target)?;
     // Without a lock, a restore needs no right to write.
     let mut arguments = ["restore", "--no-lock", "--verify", "--include", "/data", &snapshot.id, "--target"]
         .map(std::ffi::OsStr::new)

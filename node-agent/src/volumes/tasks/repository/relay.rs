@@ -21,9 +21,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::link::{FILE_BYTES_MAX, Failure, Link, Range, is_pack};
 use super::locks::OwnLocks;
 use super::parts::Parts;
-use crate::volumes::VolumeError;
 use crate::volumes::plugin::sha256;
-use crate::volumes::plugins::unmet;
+use crate::volumes::{VolumeError, unmet};
 
 const LIST_TYPE: &str = "application/vnd.x.restic.rest.v2";
 

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use super::restic::{Restic, Run};
-use crate::volumes::VolumeError;
+use crate::volumes::{AtPath as _, VolumeError};
 
 const DAY_SECONDS: u64 = 24 * 3600;
 /// Every file is read once in so many days, and a small repository every day.
@@ -81,9 +81,7 @@ fn remove_if_corrupt(restic: &Restic<'_>, directory: &str, name: &str, aside: &P
         return Ok(false);
     }
     if fs::read_dir(aside).map_or(0, Iterator::count) < SET_ASIDE_MAX && name.bytes().all(|it| it.is_ascii_hexdigit()) {
-        fs::create_dir_all(aside)
-            .and_then(|()| fs::write(aside.join(name), content))
-            .map_err(VolumeError::io(aside))?;
+        fs::create_dir_all(aside).and_then(|()| fs::write(aside.join(name), content)).at_path(aside)?;
     }
     tracing::warn!(path, aside = %aside.display(), "deleting a repository's file whose content twice failed its checksum");
     restic.ask(restic.link.delete(&path)).map(|()| true)

@@ -15,10 +15,9 @@ use super::link::{Failure, Link};
 use super::locks::OwnLocks;
 use super::parts::Parts;
 use super::relay::{Relay, Seen};
-use crate::volumes::VolumeError;
 use crate::volumes::plugins::program::Program;
-use crate::volumes::plugins::unmet;
 use crate::volumes::tasks::attempt::Attempt;
+use crate::volumes::{AtPath as _, VolumeError, unmet};
 
 const RESTIC: Program = Program { name: "restic", package: "restic" };
 const OLDEST: Version = (0, 14, 0);
@@ -146,7 +145,7 @@ impl<'a> Restic<'a> {
         let session = attempt.block_on(session(&first, method))?.map_err(|failure| unmet(failure.message))?;
         let own_locks = OwnLocks(restic_context.memory_of(repository).join("locks"));
         let relay = attempt.block_on(Relay::start(link.clone(), own_locks.clone(), parts.clone()))??;
-        let absolute = |path: &Path| std::path::absolute(path).map_err(VolumeError::io(path));
+        let absolute = |path: &Path| std::path::absolute(path).at_path(path);
         let (cache, directory) = (absolute(&state_dir.join("restic-cache"))?, absolute(directory)?);
         let repository = repository.clone();
         Ok(Self { attempt, repository, link, session, version, parts, own_locks, relay, cache, directory })

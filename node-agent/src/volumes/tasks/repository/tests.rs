@@ -24,9 +24,8 @@ use testing::fixtures::Release;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::volumes::VolumeError;
-use crate::volumes::plugins::unmet;
 use crate::volumes::tasks::attempt::{Attempt, Report, Turns};
+use crate::volumes::{VolumeError, unmet};
 
 mod histories;
 

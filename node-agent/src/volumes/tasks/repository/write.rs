@@ -13,8 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::repair::{self, Cursor, Finding};
 use super::restic::{Check, Restic, ResticContext, Run};
 use super::{DATA, retention};
-use crate::volumes::VolumeError;
-use crate::volumes::plugins::unmet;
+use crate::volumes::{VolumeError, unmet};
 
 /// restic's exit code for a snapshot that lacks files.
 const INCOMPLETE: i32 = 3;

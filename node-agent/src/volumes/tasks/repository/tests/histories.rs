@@ -9,7 +9,7 @@ use jiff::SignedDuration;
 use rand::RngExt as _;
 
 use super::{Bench, CLUSTER, Files};
-use crate::volumes::plugins::unmet;
+use crate::volumes::unmet;
 
 const STEPS: usize = 12;
 
