@@ -26,8 +26,10 @@ pub(crate) mod table;
 pub(crate) mod tls;
 pub(crate) mod worker_state;
 
+use std::sync::LazyLock;
+
 pub(crate) use client::pod::{containers, init_containers, is_host_network, is_sidecar, name, namespace, uid};
-use k8s_openapi::api::core::v1::{Container, EphemeralContainer, Pod};
+use k8s_openapi::api::core::v1::{Container, EphemeralContainer, Pod, PodSpec};
 
 /// The priority of `system-cluster-critical`. That of `system-node-critical` is above it.
 pub(crate) const CRITICAL_PRIORITY: i32 = 2_000_000_000;
@@ -56,8 +58,14 @@ pub(crate) fn is_static(uid: &str) -> bool {
     uid.len() == 32 && uid.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
+/// The pod's spec, or an empty one if it has none.
+pub(crate) fn spec_of(pod: &Pod) -> &PodSpec {
+    static EMPTY: LazyLock<PodSpec> = LazyLock::new(PodSpec::default);
+    pod.spec.as_ref().unwrap_or_else(|| LazyLock::force(&EMPTY))
+}
+
 pub(crate) fn priority(pod: &Pod) -> i32 {
-    pod.spec.as_ref().and_then(|spec| spec.priority).unwrap_or(0)
+    spec_of(pod).priority.unwrap_or(0)
 }
 
 /// A critical pod is never evicted, and stops after the others when the node shuts down.
@@ -67,7 +75,7 @@ pub(crate) fn is_critical(pod: &Pod) -> bool {
 
 /// `spec.terminationGracePeriodSeconds`, or its default.
 pub(crate) fn grace_seconds(pod: &Pod) -> i64 {
-    pod.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds).unwrap_or(30)
+    spec_of(pod).termination_grace_period_seconds.unwrap_or(30)
 }
 
 /// The highest rank stops first: sidecars follow the other containers, in reverse start order.
@@ -91,7 +99,7 @@ pub(crate) fn container<'a>(pod: &'a Pod, name: &str) -> Option<&'a Container> {
 
 /// The containers that were added to debug the pod, in the form of the others.
 pub(crate) fn ephemeral_containers(pod: &Pod) -> Vec<Container> {
-    let all = pod.spec.iter().flat_map(|spec| spec.ephemeral_containers.iter().flatten());
+    let all = spec_of(pod).ephemeral_containers.iter().flatten();
     all.cloned().map(as_regular).collect()
 }
 

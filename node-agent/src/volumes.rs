@@ -53,9 +53,9 @@ pub(crate) use usage::{Readings, VolumeUsage};
 use crate::base::api_errors::Unavailable;
 use crate::base::checkpoint::Checkpoint;
 use crate::base::files::create_private;
-use crate::pod::all_containers;
 use crate::pod::container_logs::layout::VAR_LOG;
 use crate::pod::field_ref::Facts;
+use crate::pod::{all_containers, spec_of};
 
 /// Why a volume cannot be had; shown in a `FailedMount` event.
 #[derive(Debug, thiserror::Error)]
@@ -321,7 +321,7 @@ fn found<K>(
 
 /// All volumes of the pod.
 pub(crate) fn declared(pod: &Pod) -> &[Volume] {
-    pod.spec.as_ref().and_then(|spec| spec.volumes.as_deref()).unwrap_or_default()
+    spec_of(pod).volumes.as_deref().unwrap_or_default()
 }
 
 /// The volumes that some container mounts or uses as a device, except those of type `image`.
@@ -380,7 +380,7 @@ pub(crate) fn create_parent(volume: &Path) -> Result<(), VolumeError> {
 }
 
 fn fs_group(pod: &Pod) -> Result<Option<u32>, VolumeError> {
-    let group = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref()).and_then(|context| context.fs_group);
+    let group = spec_of(pod).security_context.as_ref().and_then(|context| context.fs_group);
     group.map(|group| u32::try_from(group).map_err(|_| unmet(format!("fsGroup {group} is not a group id")))).transpose()
 }
 

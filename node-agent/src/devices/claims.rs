@@ -11,7 +11,7 @@ use super::Devices;
 use super::drivers::Driver;
 use super::records::{Claim, Records};
 use crate::pod::resources::claimed_extended;
-use crate::pod::{namespace, uid};
+use crate::pod::{namespace, spec_of, uid};
 
 /// A ResourceClaim that a pod names.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,7 +22,7 @@ struct Reference {
 }
 
 fn declared(pod: &Pod) -> &[PodResourceClaim] {
-    pod.spec.as_ref().and_then(|spec| spec.resource_claims.as_deref()).unwrap_or_default()
+    spec_of(pod).resource_claims.as_deref().unwrap_or_default()
 }
 
 /// The claim that the scheduler has made for the pod's extended resources.

@@ -19,7 +19,7 @@ use k8s_openapi::api::node::v1::RuntimeClass;
 use node_agent_runtime::runtime::Runtime;
 use parking_lot::Mutex;
 
-use super::{Rejection, resources, security, uid};
+use super::{Rejection, resources, security, spec_of, uid};
 use crate::base::runtime_handlers::{self, Handler};
 use claims::Claim;
 
@@ -124,7 +124,7 @@ pub(crate) async fn handler<F>(
 where
     F: Future<Output = Result<RuntimeClass, kube::Error>>,
 {
-    let name = pod.spec.as_ref().and_then(|spec| spec.runtime_class_name.as_deref()).filter(|name| !name.is_empty());
+    let name = spec_of(pod).runtime_class_name.as_deref().filter(|name| !name.is_empty());
     let Some(name) = name else { return Ok(Handler::BuiltIn) };
     let refusal = |message: String| Rejection::new(fields::REASON, message);
     let class = read(name.to_owned()).await;
@@ -146,7 +146,7 @@ fn other_system(pod: &Pod) -> Option<Rejection> {
         let message = "Failed to admit pod as the `kubernetes.io/os` label doesn't match node label";
         return Some(Rejection::new("PodOSSelectorNodeLabelDoesNotMatch", message));
     }
-    pod.spec.as_ref()?.os.as_ref().filter(|system| system.name != "linux")?;
+    spec_of(pod).os.as_ref().filter(|system| system.name != "linux")?;
     Some(Rejection::new("PodOSNotSupported", "Failed to admit pod as the OS field doesn't match node OS"))
 }
 

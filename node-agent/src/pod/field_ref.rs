@@ -3,8 +3,8 @@
 use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceFieldSelector};
 
-use super::ConfigError;
 use super::resources::amount;
+use super::{ConfigError, spec_of};
 
 /// What stands in no pod object but can be asked for.
 #[derive(Debug, Clone, Default)]
@@ -35,7 +35,7 @@ impl Facts {
 /// The value of a `fieldRef` path.
 pub(crate) fn field(pod: &Pod, facts: &Facts, path: &str) -> Result<String, ConfigError> {
     let metadata = &pod.metadata;
-    let spec = pod.spec.as_ref();
+    let spec = spec_of(pod);
     let text = |value: Option<&String>| value.cloned().unwrap_or_default();
     if let Some((map, key)) = subscript(path) {
         let map = match map {
@@ -51,8 +51,8 @@ pub(crate) fn field(pod: &Pod, facts: &Facts, path: &str) -> Result<String, Conf
         "metadata.uid" => text(metadata.uid.as_ref()),
         "metadata.labels" => lines(metadata.labels.as_ref()),
         "metadata.annotations" => lines(metadata.annotations.as_ref()),
-        "spec.nodeName" => text(spec.and_then(|spec| spec.node_name.as_ref())),
-        "spec.serviceAccountName" => text(spec.and_then(|spec| spec.service_account_name.as_ref())),
+        "spec.nodeName" => text(spec.node_name.as_ref()),
+        "spec.serviceAccountName" => text(spec.service_account_name.as_ref()),
         "status.hostIP" => facts.host_ips.first().cloned().unwrap_or_default(),
         "status.hostIPs" => facts.host_ips.join(","),
         "status.podIP" => facts.pod_ips.first().cloned().unwrap_or_default(),

@@ -6,6 +6,8 @@ use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Pod;
 
+use super::spec_of;
+
 pub(crate) use resolver::{NodeFiles, Resolver};
 
 /// The longest host name that the kernel takes.
@@ -19,12 +21,12 @@ pub(crate) struct ClusterDns {
 }
 
 fn hostname_override(pod: &Pod) -> Option<&str> {
-    pod.spec.as_ref()?.hostname_override.as_deref()
+    spec_of(pod).hostname_override.as_deref()
 }
 
 /// The pod's host name: `hostnameOverride`, `hostname` or its name, cut to 63 characters.
 pub(crate) fn hostname(pod: &Pod) -> String {
-    let given = pod.spec.as_ref().and_then(|spec| spec.hostname.as_deref()).filter(|name| !name.is_empty());
+    let given = spec_of(pod).hostname.as_deref().filter(|name| !name.is_empty());
     let name = hostname_override(pod).or(given).or(pod.metadata.name.as_deref()).unwrap_or_default();
     let cut: String = name.chars().take(63).collect();
     cut.trim_end_matches(['-', '.']).to_owned()
@@ -32,14 +34,14 @@ pub(crate) fn hostname(pod: &Pod) -> String {
 
 /// The pod's fully qualified name, if it has a subdomain and no `hostnameOverride`.
 pub(crate) fn fully_qualified(pod: &Pod, domain: &str) -> Option<String> {
-    let subdomain = pod.spec.as_ref()?.subdomain.as_deref().filter(|name| !name.is_empty())?;
+    let subdomain = spec_of(pod).subdomain.as_deref().filter(|name| !name.is_empty())?;
     let namespace = pod.metadata.namespace.as_deref()?;
     hostname_override(pod).is_none().then(|| format!("{}.{subdomain}.{namespace}.svc.{domain}", hostname(pod)))
 }
 
 /// What `hostname` prints in the pod: fully qualified when the pod asks for that.
 pub(crate) fn kernel_hostname(pod: &Pod, domain: &str) -> String {
-    let wants_full = pod.spec.as_ref().and_then(|spec| spec.set_hostname_as_fqdn).unwrap_or(false);
+    let wants_full = spec_of(pod).set_hostname_as_fqdn.unwrap_or(false);
     fully_qualified(pod, domain).filter(|_| wants_full).unwrap_or_else(|| hostname(pod))
 }
 
@@ -71,7 +73,7 @@ pub(crate) fn hosts(pod: &Pod, addresses: &[IpAddr], node_file: Option<&str>, do
         Some(content) => format!("# Kubernetes-managed hosts file (host network).\n{content}"),
         None => own_hosts(pod, addresses, domain),
     };
-    let aliases = pod.spec.as_ref().and_then(|spec| spec.host_aliases.as_deref()).unwrap_or_default();
+    let aliases = spec_of(pod).host_aliases.as_deref().unwrap_or_default();
     if !aliases.is_empty() {
         file.push_str("\n# Entries added by HostAliases.\n");
     }

@@ -9,7 +9,7 @@ use apimachinery::collect::CollectMap as _;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 
 use super::resources::inherited_limit;
-use super::{Rejection, all_containers, runs};
+use super::{Rejection, all_containers, runs, spec_of};
 
 /// The resources of a pod's containers, and those of the pod as a whole.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -22,10 +22,7 @@ impl Sizes {
     /// What the spec asks for.
     pub(crate) fn wanted(pod: &Pod) -> Self {
         let of = |container: &Container| (container.name.clone(), container.resources.clone().unwrap_or_default());
-        Self {
-            containers: all_containers(pod).map(of).collect_map(),
-            pod: pod.spec.as_ref().and_then(|spec| spec.resources.clone()),
-        }
+        Self { containers: all_containers(pod).map(of).collect_map(), pod: spec_of(pod).resources.clone() }
     }
 
     /// What the status says that the pod has; the spec where it is silent.

@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::{Container, ContainerExtendedResourceRequest, Po
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 use node_agent_runtime::runtime::{QosClass, Resources};
 
-use super::all_containers;
+use super::{all_containers, spec_of};
 
 type Amounts = BTreeMap<String, Text>;
 
@@ -29,7 +29,7 @@ fn units(quantity: Quantity) -> u64 {
 
 /// `spec.resources`.
 fn of_spec(pod: &Pod) -> Option<&ResourceRequirements> {
-    pod.spec.as_ref()?.resources.as_ref()
+    spec_of(pod).resources.as_ref()
 }
 
 /// An amount of the resource `name`: CPU in thousandths of a core, memory in bytes.
@@ -134,7 +134,7 @@ pub(crate) fn of_container(pod: &Pod, container: &Container, memory_capacity: u6
 
 /// The more of the node a burstable container asked for, the later it is killed; never as late as a guaranteed one.
 fn oom_score_adj(pod: &Pod, container: &Container, memory_capacity: u64) -> i32 {
-    let priority_class = pod.spec.as_ref().and_then(|spec| spec.priority_class_name.as_deref());
+    let priority_class = spec_of(pod).priority_class_name.as_deref();
     match qos_class(pod) {
         _ if priority_class == Some("system-node-critical") => -997,
         QosClass::Guaranteed => -997,
@@ -157,7 +157,7 @@ fn oom_score_adj(pod: &Pod, container: &Container, memory_capacity: u64) -> i32 
 
 /// What the pod as a whole may use, its overhead included. It has a limit of its own, or one that every container has.
 pub(crate) fn of_pod(pod: &Pod) -> Resources {
-    let overhead = |name| number(pod.spec.as_ref().and_then(|spec| spec.overhead.as_ref()), name).unwrap_or(0);
+    let overhead = |name| number(spec_of(pod).overhead.as_ref(), name).unwrap_or(0);
     let whole = |name| {
         let found = limit(pod_level(pod), name).or_else(|| hungriest(pod, |own| limit(own, name)));
         found.filter(|limit| *limit > 0).map(|limit| limit.saturating_add(overhead(name)))

@@ -6,7 +6,7 @@ use apimachinery::facts::security::{APP_ARMOR_PREFIX, Profile};
 use k8s_openapi::api::core::v1::{Container, Pod, SELinuxOptions, SeccompProfile, SecurityContext};
 use node_agent_runtime::runtime::{AppArmor, ContainerStatus, Runtime, Seccomp, Security, apparmor};
 
-use super::{ConfigError, Rejection, all_containers};
+use super::{ConfigError, Rejection, all_containers, spec_of};
 
 /// The label of a container's record that holds the name of its stop signal.
 pub(crate) const STOP_SIGNAL_LABEL: &str = "kontiki.io/stop-signal";
@@ -50,7 +50,7 @@ pub(crate) fn container_rejection(pod: &Pod, container: &Container) -> Option<Re
 }
 
 pub(crate) fn has_user_namespace(pod: &Pod) -> bool {
-    pod.spec.as_ref().and_then(|spec| spec.host_users) == Some(false)
+    spec_of(pod).host_users == Some(false)
 }
 
 fn is_unmasked(context: Option<&SecurityContext>) -> bool {
@@ -59,7 +59,7 @@ fn is_unmasked(context: Option<&SecurityContext>) -> bool {
 
 fn asks_for_selinux(pod: &Pod, container: &Container) -> bool {
     let own = container.security_context.as_ref().and_then(|own| own.se_linux_options.as_ref());
-    let of_pod = || pod.spec.as_ref()?.security_context.as_ref()?.se_linux_options.as_ref();
+    let of_pod = || spec_of(pod).security_context.as_ref()?.se_linux_options.as_ref();
     // `spc_t` asks for no confinement, which is what every container gets here.
     own.or_else(of_pod).is_some_and(|it| *it != SELinuxOptions::default() && it.type_.as_deref() != Some("spc_t"))
 }
@@ -67,7 +67,7 @@ fn asks_for_selinux(pod: &Pod, container: &Container) -> bool {
 /// The container's AppArmor profile, else the pod's.
 pub(crate) fn apparmor_profile(pod: &Pod, container: &Container) -> Result<AppArmor, ConfigError> {
     let own = container.security_context.as_ref().and_then(|own| own.app_armor_profile.as_ref());
-    let of_pod = || pod.spec.as_ref()?.security_context.as_ref()?.app_armor_profile.as_ref();
+    let of_pod = || spec_of(pod).security_context.as_ref()?.app_armor_profile.as_ref();
     let profile = if let Some(field) = own.or_else(of_pod) {
         Profile::from_fields(&field.type_, field.localhost_profile.as_deref())
     } else if let Some(annotation) = uncopied_annotation(pod, container) {
@@ -101,7 +101,7 @@ fn uncopied_annotation<'a>(pod: &'a Pod, container: &Container) -> Option<&'a st
 /// The container's seccomp profile, else the pod's.
 pub(crate) fn seccomp_profile<'a>(pod: &'a Pod, container: &'a Container) -> Option<&'a SeccompProfile> {
     let own = container.security_context.as_ref().and_then(|own| own.seccomp_profile.as_ref());
-    own.or_else(|| pod.spec.as_ref()?.security_context.as_ref()?.seccomp_profile.as_ref())
+    own.or_else(|| spec_of(pod).security_context.as_ref()?.seccomp_profile.as_ref())
 }
 
 /// The file of a Localhost seccomp profile, which never lies outside `root`.
@@ -133,7 +133,7 @@ pub(crate) fn check_non_root(security: &Security, image_user: &str) -> Result<()
 
 /// Identity and privileges of `container`: its own context wins over the pod's.
 pub(crate) fn of_container(pod: &Pod, container: &Container) -> Result<Security, ConfigError> {
-    let of_pod = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref());
+    let of_pod = spec_of(pod).security_context.as_ref();
     let own = container.security_context.as_ref();
     let capabilities = own.and_then(|own| own.capabilities.as_ref());
     let privileged = own.and_then(|own| own.privileged).unwrap_or(false);

@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Pod, Service};
 
+use super::spec_of;
+
 /// The variables for `pod`: of the API's own Service always, of the other Services of its namespace when it links them.
 pub(crate) fn variables(pod: &Pod, services: &[Arc<Service>]) -> BTreeMap<String, String> {
-    let links = pod.spec.as_ref().and_then(|spec| spec.enable_service_links).unwrap_or(true);
+    let links = spec_of(pod).enable_service_links.unwrap_or(true);
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let mut variables = BTreeMap::new();
     for service in services {

@@ -18,7 +18,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::{VolumeError, unmet};
-use crate::pod::{name, namespace, uid};
+use crate::pod::{name, namespace, spec_of, uid};
 
 /// The pauses while a quick signer is waited for, in milliseconds.
 const PAUSES: [u64; 5] = [20, 50, 100, 200, 400];
@@ -136,8 +136,8 @@ impl Certificates {
         pod: &Pod,
         source: &PodCertificateProjection,
     ) -> Result<Pending, VolumeError> {
-        let node_name = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref()).unwrap_or_default();
-        let account_name = pod.spec.as_ref().and_then(|spec| spec.service_account_name.as_deref()).unwrap_or("default");
+        let node_name = spec_of(pod).node_name.as_deref().unwrap_or_default();
+        let account_name = spec_of(pod).service_account_name.as_deref().unwrap_or("default");
         let nodes: Api<Node> = Api::all(self.client.clone());
         let node = nodes.get(node_name).await.map_err(VolumeError::api("the node", node_name))?;
         let accounts: Api<ServiceAccount> = Api::namespaced(self.client.clone(), namespace(pod));

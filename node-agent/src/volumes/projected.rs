@@ -7,6 +7,7 @@ use super::payload::{self, Access, Payload};
 use super::pod_certificate::Credential;
 use super::{VolumeError, Volumes, trust_bundle};
 use crate::pod::field_ref::Facts;
+use crate::pod::spec_of;
 
 impl Volumes {
     pub(super) async fn projected(
@@ -77,7 +78,7 @@ impl Volumes {
 
 /// When it is known who reads a token, a key or a trust bundle, only that user (or the pod's `fsGroup`) may.
 fn token_access(pod: &Pod, volume: Access, user: Option<i64>) -> Access {
-    let security = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref());
+    let security = spec_of(pod).security_context.as_ref();
     let user = user.or(volume.user).or_else(|| common_user(pod, security.and_then(|security| security.run_as_user)));
     let is_private = user.is_some() || security.is_some_and(|security| security.fs_group.is_some());
     Access { mode: if is_private { Some(0o600) } else { volume.mode }, user }

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::time::{Duration, Instant};
 
 use super::VolumeError;
+use crate::pod::spec_of;
 
 const DEFAULT_SECONDS: i64 = 3600;
 const LONGEST_USE: Duration = Duration::from_hours(24);
@@ -87,7 +88,7 @@ pub(super) async fn request(
     audience: Option<&str>,
     seconds: Option<i64>,
 ) -> Result<Token, VolumeError> {
-    let account = pod.spec.as_ref().and_then(|spec| spec.service_account_name.as_deref()).unwrap_or("default");
+    let account = spec_of(pod).service_account_name.as_deref().unwrap_or("default");
     let asked = seconds.unwrap_or(DEFAULT_SECONDS);
     let request = TokenRequest {
         spec: Some(TokenRequestSpec {

@@ -13,7 +13,7 @@ use apimachinery::view::{View as _, core::v1::PodSpec};
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::Value;
 
-use crate::pod::{Rejection, all_containers};
+use crate::pod::{Rejection, all_containers, spec_of};
 
 /// The reason in the status and the Events of a pod that asks for what this node does not implement.
 pub(crate) const REASON: &str = "Unsupported";
@@ -73,7 +73,7 @@ pub(crate) fn check(pod: &Pod) -> Findings {
 }
 
 fn used_volumes(pod: &Pod) -> BTreeSet<&str> {
-    let ephemeral = pod.spec.iter().flat_map(|spec| spec.ephemeral_containers.iter().flatten());
+    let ephemeral = spec_of(pod).ephemeral_containers.iter().flatten();
     let mounts = all_containers(pod).map(|container| &container.volume_mounts);
     let mounts = mounts.chain(ephemeral.map(|container| &container.volume_mounts));
     mounts.flatten().flatten().map(|mount| mount.name.as_str()).collect()

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::ClusterDns;
-use crate::pod::is_host_network;
+use crate::pod::{is_host_network, spec_of};
 
 /// The limits of the C library's resolver.
 const NAME_SERVERS_MAX: usize = 3;
@@ -36,10 +36,10 @@ pub(crate) struct Resolver {
 impl Resolver {
     /// The pod's configuration, which may exceed the limits.
     pub(crate) fn of(pod: &Pod, cluster: &ClusterDns, node: &NodeFiles) -> Self {
-        let spec = pod.spec.as_ref();
+        let spec = spec_of(pod);
         let host_network = is_host_network(pod);
         let cluster_servers = cluster.servers.iter().map(ToString::to_string).collect();
-        let mut resolver = match spec.and_then(|spec| spec.dns_policy.as_deref()).unwrap_or("ClusterFirst") {
+        let mut resolver = match spec.dns_policy.as_deref().unwrap_or("ClusterFirst") {
             "None" => Self::default(),
             "Default" | "ClusterFirst" if host_network => Self::parse(&node.own),
             "Default" => Self::inherited(node, cluster_servers),
@@ -61,7 +61,7 @@ impl Resolver {
                 }
             }
         };
-        if let Some(own) = spec.and_then(|spec| spec.dns_config.as_ref()) {
+        if let Some(own) = spec.dns_config.as_ref() {
             resolver.servers.extend(own.nameservers.iter().flatten().cloned());
             resolver.searches.extend(own.searches.iter().flatten().cloned());
             for option in own.options.iter().flatten() {

@@ -9,7 +9,7 @@ use node_agent_runtime::runtime::ContainerStatus;
 use super::{Action, Plan, View, stop};
 use crate::pod::resize::{restarting_amounts, restarting_pod_limits};
 use crate::pod::runs::{self, Run};
-use crate::pod::{all_containers, init_containers, is_sidecar};
+use crate::pod::{all_containers, init_containers, is_sidecar, spec_of};
 
 /// Labels of a container's record: the parts of its definition that can change only by a restart.
 const IMAGE: &str = "kontiki.io/image";
@@ -64,7 +64,7 @@ pub(crate) fn should_restart(view: &View, container: &Container, code: i32) -> b
 }
 
 fn policy<'a>(view: &View<'a>, container: &'a Container) -> &'a str {
-    let of_pod = view.pod.spec.as_ref().and_then(|spec| spec.restart_policy.as_deref());
+    let of_pod = spec_of(view.pod).restart_policy.as_deref();
     container.restart_policy.as_deref().or(of_pod).unwrap_or("Always")
 }
 

@@ -7,7 +7,7 @@ use node_agent_runtime::runtime::SandboxState;
 
 use super::Statuses;
 use crate::pod::plan::{Plan, View, is_initialized};
-use crate::pod::{init_containers, is_sidecar};
+use crate::pod::{init_containers, is_sidecar, spec_of};
 
 const RESIZE_PENDING: &str = "PodResizePending";
 const RESIZE_IN_PROGRESS: &str = "PodResizeInProgress";
@@ -175,7 +175,7 @@ fn ready(view: &View, containers: &Verdict, phase: &str) -> Verdict {
     if !containers.holds {
         return Verdict { kind: "Ready", ..containers.clone() };
     }
-    let gates = view.pod.spec.as_ref().and_then(|spec| spec.readiness_gates.as_deref()).unwrap_or_default();
+    let gates = spec_of(view.pod).readiness_gates.as_deref().unwrap_or_default();
     let known = view.previous.conditions.as_deref().unwrap_or_default();
     let closed: Vec<String> = gates
         .iter()

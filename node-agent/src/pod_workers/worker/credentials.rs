@@ -9,6 +9,7 @@ use node_agent_runtime::image::{Credential, PullSecret, decode_auth};
 use serde::Deserialize;
 
 use super::Worker;
+use crate::pod::spec_of;
 
 /// How long a container's start waits for the API.
 const API_TIMEOUT: Duration = Duration::from_secs(10);
@@ -36,7 +37,7 @@ pub(super) struct PullSecrets {
 impl Worker {
     /// A secret that is missing or malformed gets an Event and is left out: the image may be public.
     pub(super) async fn pull_secrets(&self, pod: &Pod) -> PullSecrets {
-        let references = pod.spec.iter().flat_map(|spec| spec.image_pull_secrets.iter().flatten());
+        let references = spec_of(pod).image_pull_secrets.iter().flatten();
         let names: Vec<_> = references.map(|one| one.name.as_str()).filter(|name| !name.is_empty()).collect();
         let responses =
             join_all(names.iter().map(|name| tokio::time::timeout(API_TIMEOUT, self.secret(pod, name)))).await;

@@ -17,7 +17,7 @@ use super::Worker;
 use super::sandbox::chain;
 use crate::base::files::blocking;
 use crate::pod::worker_state::Failure;
-use crate::pod::{any_container, environment, plan, runs};
+use crate::pod::{any_container, environment, plan, runs, spec_of};
 
 /// Between two tries that ask no registry.
 const LOCAL_RETRY: SignedDuration = SignedDuration::from_secs(10);
@@ -81,7 +81,7 @@ impl Worker {
         let mut desired = self.desired.clone();
         let terms_of = |pod: &Pod| {
             let image = any_container(pod, name).and_then(|container| container.image);
-            (image, pod.spec.as_ref().and_then(|spec| spec.active_deadline_seconds))
+            (image, spec_of(pod).active_deadline_seconds)
         };
         let terms = terms_of(pod);
         let stop = desired.wait_for(|desired| desired.is_stopping() || terms_of(&desired.pod) != terms);

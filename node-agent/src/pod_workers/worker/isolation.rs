@@ -16,7 +16,7 @@ use super::sandbox::chain;
 use crate::base::metrics::runtime_operation;
 use crate::base::runtime_handlers::Handler;
 use crate::devices::Additions;
-use crate::pod::{ConfigError, all_containers, is_host_network, name, namespace, resources, security};
+use crate::pod::{ConfigError, all_containers, is_host_network, name, namespace, resources, security, spec_of};
 use crate::volumes::mount_target;
 
 /// What is added to a [`ContainerSpec`] when its container starts.
@@ -51,16 +51,16 @@ impl Worker {
         handler: Handler,
     ) -> Result<(), String> {
         let context = self.context.clone();
-        let spec = pod.spec.as_ref();
-        let sysctls = spec.and_then(|spec| spec.security_context.as_ref()).and_then(|c| c.sysctls.as_deref());
+        let spec = spec_of(pod);
+        let sysctls = spec.security_context.as_ref().and_then(|c| c.sysctls.as_deref());
         let sandbox = SandboxSpec {
             uid: self.uid.clone(),
             namespace: namespace(pod).to_owned(),
             name: name(pod).to_owned(),
             hostname: if is_host_network(pod) { String::new() } else { host_name(pod, &context.config.cluster_domain) },
             netns,
-            host_ipc: spec.and_then(|spec| spec.host_ipc).unwrap_or(false),
-            host_pid: spec.and_then(|spec| spec.host_pid).unwrap_or(false),
+            host_ipc: spec.host_ipc.unwrap_or(false),
+            host_pid: spec.host_pid.unwrap_or(false),
             qos: resources::qos_class(pod),
             resources: self.pod_resources(pod),
             sysctls: sysctls.unwrap_or_default().iter().map(|s| (s.name.clone(), s.value.clone())).collect_map(),
@@ -68,7 +68,7 @@ impl Worker {
             labels: pod.metadata.labels.clone().unwrap_or_default(),
         };
         let mut options = SandboxOptions {
-            share_pid: spec.and_then(|spec| spec.share_process_namespace).unwrap_or(false),
+            share_pid: spec.share_process_namespace.unwrap_or(false),
             user_namespace: security::has_user_namespace(pod),
             ..SandboxOptions::default()
         };
@@ -124,7 +124,7 @@ impl Worker {
 
     /// The id of the running container that an ephemeral one names as its target.
     fn target(&self, pod: &Pod, container: &Container) -> Result<Option<String>, ConfigError> {
-        let ephemeral = pod.spec.as_ref().and_then(|spec| spec.ephemeral_containers.as_deref()).unwrap_or_default();
+        let ephemeral = spec_of(pod).ephemeral_containers.as_deref().unwrap_or_default();
         let own = ephemeral.iter().find(|ephemeral| ephemeral.name == container.name);
         let target = own.and_then(|own| own.target_container_name.as_deref()).filter(|name| !name.is_empty());
         let Some(target) = target else { return Ok(None) };

@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 
 use super::Driver;
 use super::values::{access, capability};
-use crate::pod::{name, namespace, uid};
+use crate::pod::{name, namespace, spec_of, uid};
 use crate::volumes::plugin::VolumeSpec;
 use crate::volumes::{VolumeError, service_account_token, unmet};
 
@@ -73,7 +73,7 @@ pub(super) fn volume_capability(spec: &VolumeSpec, driver: &Driver, fs_group: Op
 }
 
 pub(super) fn pod_info(pod: &Pod, spec: &VolumeSpec) -> [(String, String); 5] {
-    let account = pod.spec.as_ref().and_then(|spec| spec.service_account_name.as_deref()).unwrap_or_default();
+    let account = spec_of(pod).service_account_name.as_deref().unwrap_or_default();
     [
         ("pod.name", name(pod)),
         ("pod.namespace", namespace(pod)),

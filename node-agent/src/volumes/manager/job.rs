@@ -12,7 +12,7 @@ use super::records::Publication;
 use super::retry::Retry;
 use super::{Progress, Ready, VolumeManager, source};
 use crate::pod::events::PodEvents;
-use crate::pod::{namespace, uid};
+use crate::pod::{namespace, spec_of, uid};
 use crate::volumes::usage::Reading;
 use crate::volumes::{VolumeError, fs_group, ownership};
 
@@ -134,7 +134,7 @@ impl Job {
         let volume = placement.published();
         let applies = placement.needs.applies_fs_group && !volume.read_only && !volume.spec.is_block();
         let Some(group) = fs_group(&self.pod).ok().flatten().filter(|_| applies) else { return };
-        let security = self.pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref());
+        let security = spec_of(&self.pod).security_context.as_ref();
         let policy = security.and_then(|security| security.fs_group_change_policy.as_deref());
         let trusts_root = may_be_running || policy == Some("OnRootMismatch");
         let (path, released) = (placement.plugin.path(volume), self.released.clone());
