@@ -1,7 +1,6 @@
 //! Which pod has which devices: one file in the agent's directory, which exists only once a plugin or a driver has registered.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::io;
 use std::path::Path;
 
@@ -77,10 +76,7 @@ impl Records {
 /// A file that cannot be read is an error: without it, devices that are in use would be given to other pods.
 pub(super) fn load(directory: &Path) -> io::Result<Records> {
     let path = directory.join(FILE);
-    let bytes = match fs::read(&path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Records::default()),
-        bytes => bytes?,
-    };
+    let Some(bytes) = files::read_if_present(&path)? else { return Ok(Records::default()) };
     let problem = match serde_json::from_slice::<Stored<Records>>(&bytes) {
         Ok(Stored { format: FORMAT, records }) => return Ok(records),
         Ok(Stored { format, .. }) => format!("has the unknown format {format}"),
@@ -102,6 +98,8 @@ pub(super) fn remove(directory: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use serde_json::Value;
     use testing::fixtures::{Release, assert_kept};
 

@@ -12,7 +12,6 @@ use axum::http::{StatusCode, header};
 use axum::response::Response;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 use super::upgrade::switch_to;
@@ -22,9 +21,6 @@ use crate::pod::tls;
 /// What the connection becomes: the bytes of a TCP connection, or those within TLS.
 const TCP: &str = "kontiki-tcp";
 const TLS: &str = "kontiki-tls";
-trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -46,7 +42,7 @@ pub(super) async fn serve(
     Ok(switch_to(protocol))
 }
 
-async fn connect(address: IpAddr, port: u16, protocol: &str) -> io::Result<Box<dyn Io>> {
+async fn connect(address: IpAddr, port: u16, protocol: &str) -> io::Result<Box<dyn client::Socket>> {
     let tcp = TcpStream::connect((address, port)).await?;
     Ok(if protocol == TLS { Box::new(tls::connect(tcp, &address.to_string(), false).await?) } else { Box::new(tcp) })
 }
