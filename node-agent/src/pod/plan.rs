@@ -35,6 +35,18 @@ pub(crate) struct View<'a> {
     pub(crate) time_of_day: Timestamp,
 }
 
+impl<'a> View<'a> {
+    /// The container's latest run, in this sandbox or as it was last reported.
+    pub(crate) fn latest_run(&self, container: &Container) -> Run<'a> {
+        runs::latest(self.sandbox, self.previous, &container.name)
+    }
+
+    /// The container's latest run in this sandbox.
+    fn run_in_sandbox(&self, container: &Container) -> Run<'a> {
+        runs::in_sandbox(self.sandbox, &container.name)
+    }
+}
+
 /// One thing to do. The order of a plan's actions is the order to do them in.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Action {
@@ -187,7 +199,7 @@ pub(crate) fn active_deadline(pod: &Pod, status: &PodStatus) -> Option<Timestamp
 fn is_done(view: &View) -> bool {
     let all = containers(view.pod);
     !all.is_empty()
-        && all.iter().all(|container| match runs::latest(view.sandbox, view.previous, &container.name) {
+        && all.iter().all(|container| match view.latest_run(container) {
             Run::Ended { code, .. } => !should_restart(view, container, code),
             Run::Never | Run::Created(_) | Run::Running(_) => false,
         })
@@ -196,7 +208,7 @@ fn is_done(view: &View) -> bool {
 /// Whether an init container has failed for good, so that the others never start.
 fn has_failed_init(view: &View) -> bool {
     let mut init = init_containers(view.pod).iter().filter(|container| !is_sidecar(container));
-    init.any(|container| match runs::in_sandbox(view.sandbox, &container.name) {
+    init.any(|container| match view.run_in_sandbox(container) {
         Run::Ended { code, .. } => code != 0 && !should_restart(view, container, code),
         Run::Never | Run::Created(_) | Run::Running(_) => false,
     })
@@ -204,7 +216,7 @@ fn has_failed_init(view: &View) -> bool {
 
 /// Whether a regular container was started in this sandbox, so that the init containers are through.
 pub(crate) fn is_initialized(view: &View) -> bool {
-    containers(view.pod).iter().any(|container| !runs::in_sandbox(view.sandbox, &container.name).is_never())
+    containers(view.pod).iter().any(|container| !view.run_in_sandbox(container).is_never())
 }
 
 fn create_sandbox(view: &View, plan: &mut Plan) {
@@ -219,10 +231,10 @@ fn run_init_containers(view: &View, plan: &mut Plan) -> bool {
     let past = is_initialized(view);
     let init = init_containers(view.pod);
     // A later init container with a record proves that the earlier ones are through.
-    let furthest = init.iter().rposition(|c| !runs::in_sandbox(view.sandbox, &c.name).is_never());
+    let furthest = init.iter().rposition(|c| !view.run_in_sandbox(c).is_never());
     for (index, container) in init.iter().enumerate() {
         let through = past || furthest.is_some_and(|furthest| index < furthest);
-        let run = runs::in_sandbox(view.sandbox, &container.name);
+        let run = view.run_in_sandbox(container);
         if is_sidecar(container) {
             run_container(view, container, plan);
             let started = matches!(run, Run::Running(record) if is_started(view, record));
@@ -251,7 +263,7 @@ pub(crate) fn is_started(view: &View, record: &ContainerStatus) -> bool {
 /// Each is started once, also while init containers run, and never again.
 fn run_ephemeral_containers(view: &View, plan: &mut Plan) {
     for container in ephemeral_containers(view.pod) {
-        if matches!(runs::latest(view.sandbox, view.previous, &container.name), Run::Never | Run::Created(_)) {
+        if matches!(view.latest_run(&container), Run::Never | Run::Created(_)) {
             run_container(view, &container, plan);
         }
     }
@@ -259,7 +271,7 @@ fn run_ephemeral_containers(view: &View, plan: &mut Plan) {
 
 /// Keeps one container running, as far as its policy wants it to.
 fn run_container(view: &View, container: &Container, plan: &mut Plan) {
-    match runs::latest(view.sandbox, view.previous, &container.name) {
+    match view.latest_run(container) {
         Run::Never => start(view, container, plan),
         Run::Created(record) => {
             plan.actions.push(Action::RemoveContainer { id: record.id.clone() });
@@ -277,7 +289,7 @@ fn run_container(view: &View, container: &Container, plan: &mut Plan) {
 
 /// Whether the container's last run was in an earlier sandbox, so that it does not count for this one.
 fn ran_in_another_sandbox(view: &View, container: &Container) -> bool {
-    runs::in_sandbox(view.sandbox, &container.name).is_never()
+    view.run_in_sandbox(container).is_never()
 }
 
 fn restart(

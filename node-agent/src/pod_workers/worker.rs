@@ -426,7 +426,8 @@ impl Worker {
             }
             match waiting.reason.as_str() {
                 "CrashLoopBackOff" => {
-                    let (namespace, pod) = (self.reporter.namespace(), self.reporter.name());
+                    let namespace = crate::pod::namespace(&self.seen);
+                    let pod = crate::pod::name(&self.seen);
                     let message =
                         format!("Back-off restarting failed container {name} in pod {pod}_{namespace}({})", self.uid);
                     self.events.warn_of(name, "BackOff", message);

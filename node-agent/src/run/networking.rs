@@ -13,15 +13,11 @@ use node_agent_network::load_balancer::{self, Balancers};
 use node_agent_network::network::{monitor, node_routes, service_routes, wireguard};
 use node_agent_network::{dns, network_policy, reachability, service_proxy};
 use tokio::sync::{mpsc, watch};
-use tokio_util::sync::CancellationToken;
 
 use super::CHANGES_MAX;
 use super::tasks::Tasks;
-use crate::base::contact::Contact;
 use crate::node::Context;
-use crate::node::fence::Fences;
 use crate::node::status::{Obstacle, Readiness};
-use crate::pod::table::PodTable;
 
 /// The components that every master and agent must disable, or none.
 const AGREED: [Component; 4] =
@@ -63,12 +59,12 @@ pub(super) async fn serve_names(tasks: &mut Tasks, context: &Context) -> io::Res
 /// Starts the other services. `own` receives this node's object. Returns what the kubelet API needs to probe the network.
 pub(super) fn start(
     tasks: &mut Tasks,
-    context: &Context,
+    context: &Arc<Context>,
     names: Names,
     own: watch::Sender<Option<Node>>,
     readiness: &Arc<watch::Sender<Readiness>>,
 ) -> Arc<monitor::Inputs> {
-    let Context { config, network, recorder, .. } = context;
+    let Context { config, network, recorder, .. } = &**context;
     let custom = (names.port != 0).then(|| names.zone.custom().clone());
     if let Some(custom) = custom.clone() {
         tasks.spawn_until_stop(
@@ -87,7 +83,7 @@ pub(super) fn start(
         lists: Arc::new(context.checkpoint.clone()),
     };
     tasks.spawn_until_stop("network policies", context.policies.run(policies));
-    let kubelet = Kubelet::boxed(context, readiness.subscribe());
+    let kubelet = Box::new(Kubelet { context: context.clone(), readiness: readiness.subscribe() });
     tasks.spawn_until_stop("reachability", reachability::run(network.clone(), config.node_name.clone(), kubelet));
     let balancers = start_load_balancer(tasks, context, readiness.subscribe());
     start_service_proxy(tasks, context, names, balancers);
@@ -215,7 +211,7 @@ fn name_nodes(
     passed
 }
 
-fn start_load_balancer(tasks: &mut Tasks, context: &Context, readiness: watch::Receiver<Readiness>) -> Balancers {
+fn start_load_balancer(tasks: &mut Tasks, context: &Arc<Context>, readiness: watch::Receiver<Readiness>) -> Balancers {
     let config = &context.config;
     let is_disabled = context.config.options.disabled.contains(Component::LoadBalancer);
     let balancers = Balancers::new(&config.node_name, config.node_ip, is_disabled);
@@ -226,7 +222,7 @@ fn start_load_balancer(tasks: &mut Tasks, context: &Context, readiness: watch::R
         node_name: config.node_name.clone(),
         node_ip: config.node_ip,
         node: context.node.clone(),
-        state: Kubelet::boxed(context, readiness),
+        state: Box::new(Kubelet { context: context.clone(), readiness }),
         recorder: context.recorder.clone(),
     };
     tasks.spawn_until_stop("load balancer", load_balancer::run(inputs));
@@ -265,23 +261,8 @@ fn start_service_proxy(tasks: &mut Tasks, context: &Context, names: Names, balan
 
 /// What the network's services may ask the kubelet.
 struct Kubelet {
+    context: Arc<Context>,
     readiness: watch::Receiver<Readiness>,
-    contact: Contact,
-    fences: Arc<Fences>,
-    machine_shutdown: CancellationToken,
-    table: PodTable,
-}
-
-impl Kubelet {
-    fn boxed(context: &Context, readiness: watch::Receiver<Readiness>) -> Box<Self> {
-        Box::new(Self {
-            readiness,
-            contact: context.contact.clone(),
-            fences: context.fences.clone(),
-            machine_shutdown: context.config.options.service.machine_shutdown.clone(),
-            table: context.table.clone(),
-        })
-    }
 }
 
 impl load_balancer::NodeState for Kubelet {
@@ -291,19 +272,19 @@ impl load_balancer::NodeState for Kubelet {
     }
 
     fn is_in_contact(&self) -> bool {
-        self.fences.deadline().is_some()
+        self.context.fences.deadline().is_some()
     }
 
     fn is_unwatched(&self) -> bool {
-        self.contact.is_unsettled()
+        self.context.contact.is_unsettled()
     }
 
     fn is_shutting_down(&self) -> bool {
-        self.machine_shutdown.is_cancelled()
+        self.context.config.options.service.machine_shutdown.is_cancelled()
     }
 
     fn pods(&self) -> Vec<Arc<Pod>> {
-        self.table.all().into_iter().map(|entry| entry.pod).collect()
+        self.context.table.all().into_iter().map(|entry| entry.pod).collect()
     }
 }
 

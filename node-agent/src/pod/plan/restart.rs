@@ -101,7 +101,7 @@ pub(super) fn replace(view: &View, container: &Container, record: &ContainerStat
 /// containers, in the same sandbox. Returns whether that is under way.
 pub(super) fn all(view: &View, plan: &mut Plan) -> bool {
     let all = || all_containers(view.pod);
-    let asks = |container: &Container| match runs::in_sandbox(view.sandbox, &container.name) {
+    let asks = |container: &Container| match view.run_in_sandbox(container) {
         Run::Ended { code, .. } => rule(container, code).is_some_and(|rule| rule.action == RESTART_ALL),
         Run::Never | Run::Created(_) | Run::Running(_) => false,
     };

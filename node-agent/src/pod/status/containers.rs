@@ -150,7 +150,7 @@ fn absent(view: &View, plan: &Plan, container: &Container, role: Role, status: &
         return;
     }
     let ended = status.state.as_ref().is_some_and(|state| state.terminated.is_some());
-    let stays = match runs::latest(view.sandbox, view.previous, &container.name) {
+    let stays = match view.latest_run(container) {
         Run::Ended { .. } if role == Role::Ephemeral => true,
         // In a new sandbox an init container runs again.
         Run::Ended { code: 0, .. } if role == Role::Init => false,
@@ -173,7 +173,7 @@ fn absent(view: &View, plan: &Plan, container: &Container, role: Role, status: &
 
 /// Whether the init containers never let it come to this container. It then stays a waiting one to the pod's end.
 fn is_blocked(view: &View, container: &Container, role: Role) -> bool {
-    let latest = |container: &Container| runs::latest(view.sandbox, view.previous, &container.name);
+    let latest = |container: &Container| view.latest_run(container);
     let (init, regular) = (init_containers(view.pod), crate::pod::containers(view.pod));
     let position = init.iter().position(|it| it.name == container.name).unwrap_or(init.len());
     let (before, rest) = init.split_at(position);

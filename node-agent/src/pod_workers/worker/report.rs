@@ -31,8 +31,6 @@ pub(super) struct Reporter {
 struct Target {
     contact: Contact,
     api: PodApi,
-    namespace: String,
-    name: String,
     uid: String,
 }
 
@@ -41,8 +39,6 @@ impl Reporter {
         let target = Target {
             contact: context.contact.clone(),
             api: PodApi::new(&context.config.client, pod),
-            namespace: crate::pod::namespace(pod).to_owned(),
-            name: crate::pod::name(pod).to_owned(),
             uid: crate::pod::uid(pod).to_owned(),
         };
         Self { target: Some(target), acknowledged, revision: revision(pod), is_withheld: false }
@@ -56,14 +52,6 @@ impl Reporter {
             self.revision = revision;
             self.acknowledged = pod.status.clone().unwrap_or_default();
         }
-    }
-
-    pub(super) fn name(&self) -> &str {
-        self.target.as_ref().map_or("", |target| &target.name)
-    }
-
-    pub(super) fn namespace(&self) -> &str {
-        self.target.as_ref().map_or("", |target| &target.namespace)
     }
 
     /// Sends what is new in `status`. It does not wait while no master responds: the pod may need its worker.
