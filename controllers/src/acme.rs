@@ -20,7 +20,7 @@ use self::ledger::{Ledger, Write, second, time};
 use self::requests::{Request, Requester};
 use self::secret::Leaf;
 use self::status::{Notice, Reason};
-use crate::framework::caches::resources::{ACME_CERTIFICATES, PODS, SECRETS};
+use crate::framework::caches::resources::{ACME_CERTIFICATES, PODS};
 use crate::framework::caches::{Cached, Caches, Digest};
 use crate::ingress::manifests::PROXY_LABEL;
 use crate::ingress::proxy::Proxy;
@@ -184,7 +184,7 @@ impl Decision {
 /// It also notes in the ledger when the certificate in the Secret expires and is due.
 fn decide(caches: &Caches, options: &Options, request: &Request, ledger: &mut Ledger, now: i64) -> Decision {
     let key = &request.secret;
-    let stored = caches.typed::<Secret>(&SECRETS, key).and_then(|secret| Leaf::of(&secret, &options.directory));
+    let stored = caches.typed::<Secret>(key).and_then(|secret| Leaf::of(&secret, &options.directory));
     let status = ledger.status_mut(&key.name);
     let issued = status.issued.as_ref();
     let known = issued.filter(|issued| stored.as_ref().is_some_and(|leaf| leaf.id == issued.id));

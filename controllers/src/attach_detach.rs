@@ -217,11 +217,7 @@ impl View<'_> {
             _ => {}
         }
         if let Some(attachment) = attachment {
-            plan.request(Deletion::new(
-                VOLUME_ATTACHMENTS,
-                &attachment.object.metadata,
-                "no pod on its node needs the volume",
-            ));
+            plan.request(Deletion::of(&attachment.object, "no pod on its node needs the volume"));
         }
     }
 

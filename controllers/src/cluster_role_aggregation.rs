@@ -56,7 +56,7 @@ fn selects(selector: &LabelSelector, labels: Option<&BTreeMap<String, String>>) 
 }
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
-    let role: ClusterRole = context.caches.typed(&CLUSTER_ROLES, &item.key)?;
+    let role: ClusterRole = context.caches.typed(&item.key)?;
     let selectors = role.aggregation_rule.as_ref()?.cluster_role_selectors.iter().flatten();
     let selectors: Vec<_> = selectors.filter_map(label_selector).collect();
     let entries = context.caches.of(&CLUSTER_ROLES).list();

@@ -15,11 +15,9 @@ use serde_json::json;
 
 use crate::framework::caches::decode;
 use crate::framework::caches::resources::{CRON_JOBS, JOBS};
-use crate::framework::plan::merge_diff::json as to_json;
 use crate::framework::plan::{Action, Plan, PlannedRequest, normal, warning};
 use crate::framework::{Context, Controller, Item, Watch, controller_of, itself};
 use crate::meta;
-use crate::shared::pod_control::Owner;
 
 mod children;
 mod due;
@@ -30,7 +28,6 @@ mod timetable;
 use children::Children;
 use timetable::Timetable;
 
-const API_VERSION: &str = "batch/v1";
 const KIND: &str = "CronJob";
 /// Annotation of a Job: the time of the schedule that it is for.
 const SCHEDULED: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
@@ -73,7 +70,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
     if view.cron_job.metadata.deletion_timestamp.is_some() || spec.suspend == Some(true) {
         return plan;
     }
-    let about = owner(view.cron_job).about();
+    let about = meta::reference(view.cron_job);
     match Timetable::new(&spec.schedule, spec.time_zone.as_deref()) {
         Ok(timetable) => begin(&mut plan, view, &children, &timetable),
         Err(problem) => plan.warn(&about, problem.reason, problem.message),
@@ -88,8 +85,8 @@ fn begin(plan: &mut Plan, view: &View<'_>, children: &Children<'_>, timetable: &
         plan.wake(Duration::try_from(next.duration_since(view.now)).unwrap_or_default());
     }
     let Some(time) = due.time else { return };
-    let (owner, spec) = (owner(view.cron_job), &view.cron_job.spec);
-    let about = owner.about();
+    let spec = &view.cron_job.spec;
+    let about = meta::reference(view.cron_job);
     let job = job(view.cron_job, time, timetable);
     let name = job.metadata.name.clone().unwrap_or_default();
     if view.taken.contains(&name) || children.last_schedule == Some(time) {
@@ -111,15 +108,11 @@ fn begin(plan: &mut Plan, view: &View<'_>, children: &Children<'_>, timetable: &
         _ => {}
     }
     plan.request(
-        PlannedRequest::from(Action::Create { resource: JOBS, body: to_json(&job) })
+        PlannedRequest::from(Action::create(&job))
             .say(normal(&about, "SuccessfulCreate", format!("Created job {name}")))
             .complain(warning(&about, "FailedCreate", "Error creating job: ")),
     );
     plan.request(status(view, json!({"lastScheduleTime": seconds(time)}), Some(time)));
-}
-
-fn owner(cron_job: &CronJob) -> Owner<'_> {
-    Owner { api_version: API_VERSION, kind: KIND, metadata: &cron_job.metadata }
 }
 
 /// Changes the status, if the object still is as it was seen. `last_schedule` is the last scheduled time afterwards.
@@ -128,7 +121,7 @@ fn status(view: &View<'_>, status: serde_json::Value, last_schedule: Option<Time
         Some(spans) => json!({"metadata": {"annotations": {runs::ANNOTATION: spans}}, "status": status}),
         None => json!({"status": status}),
     };
-    Action::update_status(CRON_JOBS, &view.cron_job.metadata, patch)
+    Action::update_status(view.cron_job, patch)
 }
 
 fn seconds(time: Timestamp) -> String {
@@ -137,27 +130,25 @@ fn seconds(time: Timestamp) -> String {
 
 /// The Job of a time of the schedule.
 fn job(cron_job: &CronJob, time: Timestamp, timetable: &Timetable) -> Job {
-    let owner = owner(cron_job);
     let template = &cron_job.spec.job_template;
     let mut metadata = template.metadata.clone().unwrap_or_default();
     metadata.name = Some(job_name(cron_job, time));
-    metadata.namespace.clone_from(&owner.metadata.namespace);
+    metadata.namespace.clone_from(&cron_job.metadata.namespace);
     metadata.annotations.get_or_insert_default().insert(SCHEDULED.to_owned(), timetable.local(time));
-    let reference = meta::controller_reference(owner.api_version, owner.kind, owner.metadata);
-    metadata.owner_references = Some(vec![reference]);
+    metadata.owner_references = Some(vec![meta::controller_reference(cron_job)]);
     Job { metadata, spec: template.spec.clone(), status: None }
 }
 
 fn job_name(cron_job: &CronJob, time: Timestamp) -> String {
-    let name = cron_job.metadata.name.as_deref().unwrap_or_default();
+    let name = meta::name(cron_job);
     format!("{name}-{}", time.as_second().div_euclid(60))
 }
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let caches = context.caches;
-    let cron_job: CronJob = caches.typed(&CRON_JOBS, &item.key)?;
+    let cron_job: CronJob = caches.typed(&item.key)?;
     let uid = cron_job.metadata.uid.as_deref()?;
-    let mut jobs: Vec<Job> = caches.of(&JOBS).owned_by(uid).iter().filter_map(|entry| decode(&JOBS, entry)).collect();
+    let mut jobs: Vec<Job> = caches.of(&JOBS).owned_by(uid).iter().filter_map(|entry| decode(entry)).collect();
     // Who has another owner beside is still another's, if that one controls it.
     jobs.retain(|job| {
         let owners = job.metadata.owner_references.iter().flatten();

@@ -34,7 +34,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let end = if item.resource == POD_CERTIFICATE_REQUESTS {
         created.checked_add(POD_REQUEST_LIFETIME).ok()?
     } else {
-        expiry(&context.caches.typed(&CERTIFICATE_SIGNING_REQUESTS, &item.key)?)?
+        expiry(&context.caches.typed(&item.key)?)?
     };
 
     let is_hasty = context.env.has(InjectedBug::CleanPendingRequests);

@@ -152,7 +152,7 @@ fn claim<'a>(view: &View<'a>, selector: &apimachinery::selector::LabelSelector) 
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let caches = context.caches;
-    let daemon_set: DaemonSet = caches.typed(&DAEMON_SETS, &item.key)?;
+    let daemon_set: DaemonSet = caches.typed(&item.key)?;
     let uid = daemon_set.metadata.uid.as_deref()?;
     let mut entries = caches.of(&PODS).owned_by(uid);
     entries.extend(caches.orphan_pods(&item.key.namespace));
@@ -188,7 +188,7 @@ fn of_node(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
 /// A pod wakes its daemon set; an orphan that is new or was relabelled wakes those that may adopt it.
 fn of_pod(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     controller_of(occurrence, KIND, &DAEMON_SETS, wake);
-    let selector = |entry: &Cached| label_selector(&decode::<DaemonSet>(&DAEMON_SETS, entry)?.spec.selector);
+    let selector = |entry: &Cached| label_selector(&decode::<DaemonSet>(entry)?.spec.selector);
     wake_adopters(occurrence, &DAEMON_SETS, &selector, wake);
 }
 

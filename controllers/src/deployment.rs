@@ -17,7 +17,7 @@ use crate::framework::caches::decode;
 use crate::framework::caches::resources::{DEPLOYMENTS, PODS, REPLICA_SETS};
 use crate::framework::plan::{Action, Plan, PlannedRequest, normal};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, controller_of, itself};
-use crate::meta::{self, key};
+use crate::meta::{self, key, name};
 use crate::shared::pod_control::{PodView, reassign, views};
 
 mod annotations;
@@ -124,7 +124,7 @@ fn claim<'a>(
             }
             None if matches && !leaving && replica_set.metadata.deletion_timestamp.is_none() => {
                 let mut all = owners.clone();
-                all.push(meta::controller_reference("apps/v1", "Deployment", metadata));
+                all.push(meta::controller_reference(view.deployment));
                 claims.push(own(replica_set, all));
             }
             _ => {}
@@ -137,7 +137,7 @@ fn own(
     replica_set: &ReplicaSet,
     owners: Vec<k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference>,
 ) -> PlannedRequest {
-    patch_replica_set(replica_set, json!({"metadata": {"ownerReferences": owners}})).into()
+    Action::update(replica_set, json!({"metadata": {"ownerReferences": owners}})).into()
 }
 
 impl<'a> Sets<'a> {
@@ -157,10 +157,6 @@ impl<'a> Sets<'a> {
 fn by_creation(replica_set: &ReplicaSet) -> (Option<Timestamp>, String) {
     let metadata = &replica_set.metadata;
     (metadata.creation_timestamp.as_ref().map(|time| time.0), name(replica_set).to_owned())
-}
-
-fn name(replica_set: &ReplicaSet) -> &str {
-    replica_set.metadata.name.as_deref().unwrap_or_default()
 }
 
 /// The sum of counts, each of which may be the largest number.
@@ -203,23 +199,19 @@ fn scale_to(view: &View<'_>, spec: &DeploymentSpec, replica_set: &ReplicaSet, si
     if patch == json!({}) {
         return None;
     }
-    let request = PlannedRequest::from(patch_replica_set(replica_set, patch));
+    let request = PlannedRequest::from(Action::update(replica_set, patch));
     if before == size {
         return Some(request);
     }
     let direction = if size > before { "up" } else { "down" };
     let message = format!("Scaled {direction} replica set {} from {before} to {size}", name(replica_set));
-    let about = meta::reference("apps/v1", "Deployment", &view.deployment.metadata);
+    let about = meta::reference(view.deployment);
     Some(request.say(normal(&about, "ScalingReplicaSet", message)))
-}
-
-fn patch_replica_set(replica_set: &ReplicaSet, patch: serde_json::Value) -> Action {
-    Action::update(REPLICA_SETS, &replica_set.metadata, patch)
 }
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let caches = context.caches;
-    let deployment: Deployment = caches.typed(&DEPLOYMENTS, &item.key)?;
+    let deployment: Deployment = caches.typed(&item.key)?;
     let uid = deployment.metadata.uid.as_deref()?;
     let prefix = format!("{}-", item.key.name);
     let mut replica_sets = Vec::new();
@@ -229,7 +221,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
         let controller = meta::controller_uid(&entry.object);
         let ours = controller == Some(uid);
         if ours || controller.is_none() || header.name.starts_with(&prefix) {
-            replica_sets.extend(decode::<ReplicaSet>(&REPLICA_SETS, &entry));
+            replica_sets.extend(decode::<ReplicaSet>(&entry));
         }
         if ours {
             pods.extend(caches.of(&PODS).owned_by(&header.uid));

@@ -90,7 +90,7 @@ fn slices(caches: &Caches, claim: &ResourceClaim) -> Vec<ResourceSliceSpec> {
     let pools: BTreeSet<_> = results(claim).iter().map(|result| (&result.driver, &result.pool)).collect();
     let pools = pools.into_iter().map(|(driver, pool)| caches.in_pool(&RESOURCE_SLICES, driver, pool));
     let tainted = pools.filter(|slices| slices.iter().any(|slice| mentions(slice, NO_EXECUTE))).flatten();
-    tainted.filter_map(|slice| Some(decode::<ResourceSlice>(&RESOURCE_SLICES, &slice)?.spec)).collect()
+    tainted.filter_map(|slice| Some(decode::<ResourceSlice>(&slice)?.spec)).collect()
 }
 
 /// A node can publish a slice of any pool, so those of other nodes do not count.
@@ -119,12 +119,8 @@ fn deadline_by_slices(
 /// deleted in the first step: a pod whose status cannot be written does not hold up the others.
 fn evict(context: &Context<'_>, claim: &Key) -> Option<Plan> {
     let caches = context.caches;
-    let claim: ResourceClaim = caches.typed(&RESOURCE_CLAIMS, claim)?;
-    let rules = caches
-        .of(&DEVICE_TAINT_RULES)
-        .list()
-        .into_iter()
-        .filter_map(|rule| decode::<DeviceTaintRule>(&DEVICE_TAINT_RULES, &rule));
+    let claim: ResourceClaim = caches.typed(claim)?;
+    let rules = caches.of(&DEVICE_TAINT_RULES).list().into_iter().filter_map(|rule| decode::<DeviceTaintRule>(&rule));
     let rules = Vec::from_iter(rules.filter(|rule| rule.spec.taint.effect == NO_EXECUTE && evicts(&rule.spec, &claim)));
     let slices = slices(caches, &claim);
     if rules.is_empty() && slices.is_empty() {
@@ -132,7 +128,7 @@ fn evict(context: &Context<'_>, claim: &Key) -> Option<Plan> {
     }
     let (mut plan, mut first, mut second) = (Plan::default(), Vec::new(), Vec::new());
     for entry in users(caches, &claim) {
-        let Some(pod) = decode::<Pod>(&PODS, &entry) else { continue };
+        let Some(pod) = decode::<Pod>(&entry) else { continue };
         let since = placed_at(&pod, context.now);
         let by_rules = rules.iter().filter_map(|rule| deadline_by_rule(&rule.spec, &claim, since));
         let by_slices = node_of(&entry).and_then(|node| deadline_by_slices(&slices, &claim, node, since));
@@ -143,7 +139,7 @@ fn evict(context: &Context<'_>, claim: &Key) -> Option<Plan> {
         }
 
         let message = format!("Marking for deletion Pod {}", meta::key(&pod.metadata));
-        let event = normal(&reference("v1", "Pod", &pod.metadata), "DeviceTaintManagerEviction", message);
+        let event = normal(&reference(&pod), "DeviceTaintManagerEviction", message);
         let deletion = PlannedRequest::from(delete_gracefully(&pod, "its device has a NoExecute taint")).say(event);
         let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
         if conditions.any(|condition| condition.reason.as_deref() == Some(REASON)) {
@@ -161,8 +157,8 @@ fn evict(context: &Context<'_>, claim: &Key) -> Option<Plan> {
 
 /// With the effect `None`, a rule is told once what it would do.
 fn report(context: &Context<'_>, rule: &Key) -> Option<Plan> {
-    let found: DeviceTaintRule = context.caches.typed(&DEVICE_TAINT_RULES, rule)?;
-    let mut conditions = found.status.and_then(|status| status.conditions).unwrap_or_default();
+    let mut found: DeviceTaintRule = context.caches.typed(rule)?;
+    let mut conditions = found.status.take().and_then(|status| status.conditions).unwrap_or_default();
     let before = conditions.iter().position(|it| it.type_ == CONDITION).map(|index| conditions.remove(index));
     let current = before.as_ref().filter(|before| before.observed_generation == found.metadata.generation);
     let mut plan = Plan::default();
@@ -198,16 +194,13 @@ fn report(context: &Context<'_>, rule: &Key) -> Option<Plan> {
         last_transition_time: since.unwrap_or(Time(context.now)),
     });
     let patch = json!({"status": {"conditions": conditions}});
-    plan.request(Action::update_status(DEVICE_TAINT_RULES, &found.metadata, patch));
+    plan.request(Action::update_status(&found, patch));
     Some(plan)
 }
 
 /// The pods that a rule evicts, now or when their tolerations end.
 fn count_victims(caches: &Caches, rule: &DeviceTaintRuleSpec) -> usize {
-    let claims = caches
-        .allocated_resource_claims()
-        .into_iter()
-        .filter_map(|claim| decode::<ResourceClaim>(&RESOURCE_CLAIMS, &claim));
+    let claims = caches.allocated_resource_claims().into_iter().filter_map(|claim| decode::<ResourceClaim>(&claim));
     let tainted = claims.filter(|claim| evicts(rule, claim));
     tainted.flat_map(|claim| users(caches, &claim)).map(|pod| Key::of(&pod.object)).collect::<BTreeSet<_>>().len()
 }
@@ -218,8 +211,7 @@ fn wake_claims(claims: &[Cached], wake: &mut Waker<'_>) {
 
 fn of_slice(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     let tainted = occurrence.after.filter(|slice| mentions(slice, NO_EXECUTE));
-    if let Some(ResourceSlice { spec, .. }) = tainted.and_then(|slice| decode::<ResourceSlice>(&RESOURCE_SLICES, slice))
-    {
+    if let Some(ResourceSlice { spec, .. }) = tainted.and_then(|slice| decode::<ResourceSlice>(slice)) {
         wake_claims(&occurrence.caches.in_pool(&RESOURCE_CLAIMS, &spec.driver, &spec.pool.name), wake);
     }
 }
@@ -227,8 +219,8 @@ fn of_slice(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
 /// The rule comes first, so that its pods are counted before they are gone.
 fn of_rule(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     itself(occurrence, wake);
-    let [before, after] = [occurrence.before, occurrence.after]
-        .map(|rule| Some(decode::<DeviceTaintRule>(&DEVICE_TAINT_RULES, rule?)?.spec));
+    let [before, after] =
+        [occurrence.before, occurrence.after].map(|rule| Some(decode::<DeviceTaintRule>(rule?)?.spec));
     if before != after && after.is_some_and(|rule| rule.taint.effect == NO_EXECUTE) {
         wake_claims(&occurrence.caches.allocated_resource_claims(), wake);
     }

@@ -109,7 +109,7 @@ fn selects(budget: &Cached, pod: &Cached) -> bool {
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let caches = context.caches;
     let entry = caches.get(&POD_DISRUPTION_BUDGETS, &item.key)?;
-    let budget: PodDisruptionBudget = decode(&POD_DISRUPTION_BUDGETS, &entry)?;
+    let budget: PodDisruptionBudget = decode(&entry)?;
     let labels = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref()?.match_labels.clone());
     let mut pods = caches.pods_that_may_match(&item.key.namespace, &labels.unwrap_or_default());
     // A budget for a proxy's Deployment also selects the pods of its DaemonSet, which has no scale and would block every drain.

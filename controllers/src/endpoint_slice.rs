@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 
 use crate::framework::caches::resources::{ENDPOINT_SLICES, NODES, PODS, SERVICES};
 use crate::framework::caches::{Cached, Caches, decode};
-use crate::framework::plan::merge_diff::{json as to_json, merge_diff, with_list};
+use crate::framework::plan::merge_diff::{merge_diff, with_list};
 use crate::framework::plan::{Action, Burst, Deletion, Plan, PlannedRequest};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
 use crate::meta::{self, Names, Strings};
@@ -82,10 +82,10 @@ fn reconcile(view: &Facts<'_>, capacity: &hints::Capacity) -> Plan {
     let mut names = Names::new(view.seed);
     let families = families(service);
     let metadata = ObjectMeta {
-        generate_name: Some(format!("{}-", service.metadata.name.as_deref().unwrap_or_default())),
+        generate_name: Some(format!("{}-", meta::name(service))),
         namespace: service.metadata.namespace.clone(),
         labels: Some(labels(service)),
-        owner_references: Some(vec![meta::controller_reference("v1", "Service", &service.metadata)]),
+        owner_references: Some(vec![meta::controller_reference(service)]),
         ..ObjectMeta::default()
     };
     let (mut writes, mut deletions, mut burst) = (Vec::new(), Vec::new(), Burst::default());
@@ -96,7 +96,7 @@ fn reconcile(view: &Facts<'_>, capacity: &hints::Capacity) -> Plan {
             let most = pods::PORTS_MAX;
             let message =
                 format!("{left_out} pods get no traffic, since the slices would list over {most} ports: remove ports");
-            plan.warn(&meta::reference("v1", "Service", &service.metadata), "TooManyEndpoints", message);
+            plan.warn(&meta::reference(service), "TooManyEndpoints", message);
         }
         hints::add(service, capacity, &mut groups);
         let packed = pack(&existing, groups);
@@ -124,7 +124,7 @@ fn write(metadata: &ObjectMeta, family: &str, slot: Slot<'_>, names: &mut Names)
     };
     let Some(existing) = slot.existing else {
         slice.metadata.name = Some(names.generate(metadata.generate_name.as_deref().unwrap_or_default()));
-        return Some(Action::Create { resource: ENDPOINT_SLICES, body: to_json(&slice) }.into());
+        return Some(Action::create(&slice).into());
     };
     let (mut before, mut after) = (kept(existing), kept(&slice));
     if let Some(annotations) = &metadata.annotations {
@@ -136,7 +136,7 @@ fn write(metadata: &ObjectMeta, family: &str, slot: Slot<'_>, names: &mut Names)
     }
     let endpoints = [existing, &slice].map(|slice| slice.endpoints.as_deref().unwrap_or_default());
     let patch = with_list(merge_diff(&before, &after), "endpoints", endpoints)?;
-    Some(Action::update(ENDPOINT_SLICES, &existing.metadata, patch).into())
+    Some(Action::update(existing, patch).into())
 }
 
 /// The part of a slice that this controller decides on, without its endpoints.
@@ -166,15 +166,15 @@ fn labels(service: &Service) -> Strings {
 }
 
 fn delete(slice: &EndpointSlice) -> PlannedRequest {
-    Deletion::new(ENDPOINT_SLICES, &slice.metadata, "its Service does not need it").into()
+    Deletion::of(slice, "its Service does not need it").into()
 }
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let caches = context.caches;
-    let service: Service = caches.typed(&SERVICES, &item.key)?;
+    let service: Service = caches.typed(&item.key)?;
     let mut entries = caches.of(&ENDPOINT_SLICES).in_namespace(&item.key.namespace);
     entries.retain(|slice| is_ours(slice) && slice.object.header().label(SERVICE_NAME) == Some(&*item.key.name));
-    let slices: Vec<EndpointSlice> = entries.iter().filter_map(|slice| decode(&ENDPOINT_SLICES, slice)).collect();
+    let slices: Vec<EndpointSlice> = entries.iter().filter_map(|slice| decode(slice)).collect();
     let pods = pods::selected(caches, &service);
     let wake_after = entries.iter().filter_map(|slice| pause_left(context, slice, pods.len())).max();
     if wake_after.is_some() && !pods::is_urgent(ready_uids(&slices), &pods) {
@@ -190,7 +190,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
         return Some(reconcile(&view, &hints::Capacity::new()));
     }
     let nodes = caches.of(&NODES).list();
-    let capacity = hints::capacity(nodes.iter().filter_map(|node| decode(&NODES, node)));
+    let capacity = hints::capacity(nodes.iter().filter_map(|node| decode(node)));
     let mut plan = reconcile(&view, &capacity.unwrap_or_default());
     plan.wake(CAPACITY_CHECK);
     Some(plan)

@@ -15,7 +15,7 @@ use crate::endpoint_slice::ports::Ports;
 use crate::endpoint_slice::{ENDPOINTS_MANAGED_BY, inherited_labels, pods};
 use crate::framework::caches::decode;
 use crate::framework::caches::resources::{ENDPOINTS, PODS, SERVICES};
-use crate::framework::plan::merge_diff::{json as to_json, merge_diff, with_list};
+use crate::framework::plan::merge_diff::{merge_diff, with_list};
 use crate::framework::plan::{Action, Deletion, Plan};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
 use crate::meta::Strings;
@@ -46,7 +46,7 @@ fn reconcile(service: Option<&Service>, pods: &[Arc<Backend>], endpoints: Option
             write(&mut plan, service, pods, endpoints);
         }
         (None, Some(endpoints)) if is_ours(endpoints.metadata.labels.as_ref()) => {
-            plan.request(Deletion::new(ENDPOINTS, &endpoints.metadata, "its Service is gone"));
+            plan.request(Deletion::of(endpoints, "its Service is gone"));
         }
         _ => {}
     }
@@ -72,7 +72,7 @@ fn write(plan: &mut Plan, service: &Service, pods: &[Arc<Backend>], present: Opt
         subsets: Some(subsets),
     };
     let Some(present) = present else {
-        plan.request(Action::Create { resource: ENDPOINTS, body: to_json(&wanted) });
+        plan.request(Action::create(&wanted));
         return;
     };
     let kept = |endpoints: &Endpoints| {
@@ -81,7 +81,7 @@ fn write(plan: &mut Plan, service: &Service, pods: &[Arc<Backend>], present: Opt
     };
     let subsets = [present, &wanted].map(|endpoints| endpoints.subsets.as_deref().unwrap_or_default());
     if let Some(patch) = with_list(merge_diff(&kept(present), &kept(&wanted)), "subsets", subsets) {
-        plan.request(Action::update(ENDPOINTS, &present.metadata, patch));
+        plan.request(Action::update(present, patch));
     }
 }
 
@@ -165,13 +165,13 @@ fn is_ours(labels: Option<&Strings>) -> bool {
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let caches = context.caches;
     let entry = caches.get(&SERVICES, &item.key);
-    let service: Option<Service> = caches.typed(&SERVICES, &item.key);
+    let service: Option<Service> = caches.typed(&item.key);
     if entry.is_some() && service.is_none() {
         // What cannot be read is not gone.
         return None;
     }
     let present = caches.get(&ENDPOINTS, &item.key);
-    let endpoints: Option<Endpoints> = present.as_ref().and_then(|present| decode(&ENDPOINTS, present));
+    let endpoints: Option<Endpoints> = present.as_ref().and_then(|present| decode(present));
     let pods = service.as_ref().map_or_default(|service| pods::selected(caches, service));
     let wake_after = present.and_then(|present| pause_left(context, &present, pods.len()));
     if wake_after.is_some() && !pods::is_urgent(endpoints.iter().flat_map(ready_uids), &pods) {

@@ -31,7 +31,7 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Option<Plan> {
         };
         let key = Key::new(item.key.namespace.clone(), claim_name(&item.key.name, volume)?);
         let complaint = |what: String| {
-            let about = reference("v1", "Pod", &pod.metadata);
+            let about = reference(&pod);
             warning(&about, "FailedBinding", format!("ephemeral volume {}: {what}", volume.name))
         };
         match context.caches.get(&PERSISTENT_VOLUME_CLAIMS, &key) {
@@ -52,7 +52,7 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Option<Plan> {
 
 fn claim(pod: &Pod, key: &Key, template: &PersistentVolumeClaimTemplate) -> Value {
     let metadata = template.metadata.clone().unwrap_or_default();
-    let owner = controller_reference("v1", "Pod", &pod.metadata);
+    let owner = controller_reference(pod);
     json!({
         "apiVersion": "v1", "kind": "PersistentVolumeClaim",
         "metadata": {

@@ -15,10 +15,10 @@ use crate::framework::caches::resources::{
     CONFIG_MAPS, CUSTOM_RESOURCE_DEFINITIONS, ENDPOINT_SLICES, JOBS, NAMESPACES, NODES, PODS, ROLE_BINDINGS, SECRETS,
     SERVICE_ACCOUNTS,
 };
-use crate::framework::caches::{Cached, Caches, decode, mentions};
+use crate::framework::caches::{Cached, Caches, decode_as, mentions};
 use crate::framework::plan::{Action, Plan, PlannedRequest, normal, warning};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch};
-use crate::meta::{self, reference};
+use crate::meta;
 
 mod definitions;
 mod job;
@@ -28,6 +28,7 @@ mod run;
 mod status;
 
 pub use crate::framework::options::helm::Options;
+use k8s_openapi::api::core::v1::ObjectReference;
 use parts::{BINDING_PREFIX, CHART_LABEL, Parts, Progress};
 use run::{Operation, Run};
 use status::State;
@@ -132,6 +133,11 @@ impl Chart {
         meta::key(&self.metadata)
     }
 
+    /// What Events about a HelmChart refer to.
+    fn about(&self) -> ObjectReference {
+        meta::reference_as(&CHARTS.api_version(), "HelmChart", &self.metadata)
+    }
+
     fn annotation(&self, key: &str) -> Option<&str> {
         self.metadata.annotations.as_ref()?.get(key).map(String::as_str)
     }
@@ -151,7 +157,8 @@ impl Chart {
         let manager = release.map(|_| MANAGER).or(self.annotation(MANAGED_BY).filter(|it| *it != MANAGER));
         let annotations = json!({MANAGED_BY: manager, RELEASE: release, retries::ANNOTATION: null});
         let metadata = json!({"finalizers": finalizers, "annotations": annotations});
-        Action::update(CHARTS, &self.metadata, json!({"metadata": metadata})).into()
+        let patch = meta::at_revision(json!({"metadata": metadata}), self.metadata.resource_version.as_deref());
+        Action::patch(CHARTS, self.key(), patch).into()
     }
 }
 
@@ -186,13 +193,13 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Plan {
     let Some(entry) = caches.get(&CHARTS, &item.key) else {
         parts.remove(&mut plan);
         if !caches.is_disabled(Component::Helm)
-            && let Some(config) = caches.typed::<Chart>(&CONFIGS, &item.key)
+            && let Some(config) = caches.typed_as::<Chart>(&CONFIGS, &item.key)
         {
             status::report_unused(&mut plan, &config, context.now);
         }
         return plan;
     };
-    let Some(chart) = decode::<Chart>(&CHARTS, &entry) else { return plan };
+    let Some(chart) = decode_as::<Chart>(&CHARTS, &entry) else { return plan };
     if is_left_alone(caches, &chart) {
         parts.remove(&mut plan);
         if chart.has_finalizer() {
@@ -235,7 +242,7 @@ fn advance(context: &Context<'_>, plan: &mut Plan, chart: &Chart, parts: &Parts<
         parts.provide(plan, run);
         let create = PlannedRequest::from(Action::Create { resource: JOBS, body: job::manifest(parts, run, retry) });
         plan.request(if parts.is_kept_from_masters() {
-            let about = reference(&CHARTS.api_version(), "HelmChart", &chart.metadata);
+            let about = chart.about();
             let message = "Any worker may run Helm as cluster-admin, since all nodes of the control plane have a taint of \
                            yours: remove it from one, or give the control plane's label to a worker that you trust";
             create.say(warning(&about, "RunsOnWorker", message))
@@ -255,7 +262,7 @@ fn advance(context: &Context<'_>, plan: &mut Plan, chart: &Chart, parts: &Parts<
             Some(after_failure(context, plan, chart, parts, run, &job))
         }
         Progress::Complete if run.operation == Operation::Delete => {
-            let about = reference(&CHARTS.api_version(), "HelmChart", &chart.metadata);
+            let about = chart.about();
             parts.withdraw(plan);
             plan.request(chart.mark(None).say(normal(&about, "Uninstalled", "Helm has uninstalled the release")));
             None

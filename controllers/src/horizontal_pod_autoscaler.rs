@@ -75,7 +75,7 @@ impl Outcome {
     fn new(autoscaler: &HorizontalPodAutoscaler, now: Timestamp) -> Self {
         let mut status = autoscaler.status.clone().unwrap_or_default();
         status.observed_generation = autoscaler.metadata.generation;
-        let about = reference("autoscaling/v2", "HorizontalPodAutoscaler", &autoscaler.metadata);
+        let about = reference(autoscaler);
         // Whole seconds, as the API stores them.
         let now = Timestamp::from_second(now.as_second()).unwrap_or(now);
         Self { status, events: Vec::new(), rescale: None, about, now }

@@ -151,7 +151,7 @@ fn untrack(pod: &JobPod<'_>) -> PlannedRequest {
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let caches = context.caches;
-    let mut job: Job = caches.typed(&JOBS, &item.key)?;
+    let mut job: Job = caches.typed(&item.key)?;
     let uid = job.metadata.uid.as_deref()?;
     let mut entries = caches.of(&PODS).owned_by(uid);
     // Who did not choose its selector itself knows its pods by its own identity.
@@ -171,7 +171,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
 /// A pod wakes its Job; an orphan that is new or was relabelled wakes those that may adopt it.
 fn of_pod(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     controller_of(occurrence, KIND, &JOBS, wake);
-    wake_adopters(occurrence, &JOBS, &|entry| label_selector(&decode::<Job>(&JOBS, entry)?.spec?.selector?), wake);
+    wake_adopters(occurrence, &JOBS, &|entry| label_selector(&decode::<Job>(entry)?.spec?.selector?), wake);
 }
 
 #[cfg(test)]

@@ -66,7 +66,7 @@ fn reconcile(context: &Context<'_>) -> Plan {
     let caches = context.caches;
     let (options, is_disabled) = (&caches.options().load_balancer, caches.is_disabled(Component::LoadBalancer));
     let entries = caches.of(&SERVICES).by_term(BALANCED);
-    let mut services: Vec<Service> = entries.iter().filter_map(|entry| decode(&SERVICES, entry)).collect();
+    let mut services: Vec<Service> = entries.iter().filter_map(|entry| decode(entry)).collect();
     services.sort_by_cached_key(|it| (it.metadata.creation_timestamp.as_ref().map(|time| time.0), key(it)));
     let (own, others): (Vec<&Service>, Vec<&Service>) = services.iter().partition(|it| !is_disabled && is_ours(it));
     let mut requests: Vec<PlannedRequest> = others.iter().copied().filter_map(withdraw).collect();
@@ -123,7 +123,7 @@ fn unavailable(caches: &Caches, others: &[&Service]) -> BTreeMap<IpAddr, String>
 fn endpoints(caches: &Caches, service: &Key) -> Vec<Endpoint> {
     let slices = caches.of(&ENDPOINT_SLICES).in_namespace(&service.namespace);
     let own = slices.iter().filter(|slice| slice.object.header().label(SERVICE_NAME) == Some(&*service.name));
-    let decoded = own.filter_map(|slice| decode::<EndpointSlice>(&ENDPOINT_SLICES, slice));
+    let decoded = own.filter_map(|slice| decode::<EndpointSlice>(slice));
     decoded.flat_map(|slice| slice.endpoints.unwrap_or_default()).collect()
 }
 
@@ -154,7 +154,7 @@ fn publish(service: &Service, outcome: Outcome, now: Timestamp) -> Option<Planne
         // Only the nodes have changed.
         return Some(request);
     }
-    let about = meta::reference("v1", "Service", &service.metadata);
+    let about = meta::reference(service);
     Some(request.say(match (is_lacking, ignored.is_empty()) {
         (true, _) => warning(&about, reason, message),
         (false, false) => warning(&about, "AnnotationNotHonoured", message),
@@ -174,7 +174,7 @@ fn write_status(service: &Service, ingress: &[LoadBalancerIngress], own: Vec<Val
     let (ingress, conditions) =
         (Some(ingress).filter(|it| !it.is_empty()), Some(conditions).filter(|it| !it.is_empty()));
     let patch = json!({"status": {"loadBalancer": {"ingress": ingress}, "conditions": conditions}});
-    Action::update_status(SERVICES, &service.metadata, patch)
+    Action::update_status(service, patch)
 }
 
 fn wake_all(wake: &mut Waker<'_>) {
@@ -198,8 +198,7 @@ fn of_node(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     if !has_balanced(occurrence.caches) {
         return;
     }
-    let [before, after] =
-        [occurrence.before, occurrence.after].map(|entry| Some(node_terms(&decode::<Node>(&NODES, entry?)?)));
+    let [before, after] = [occurrence.before, occurrence.after].map(|entry| Some(node_terms(&decode::<Node>(entry?)?)));
     if before != after {
         wake_all(wake);
     }

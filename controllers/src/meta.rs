@@ -6,14 +6,26 @@ use apimachinery::int_or_string::IntOrString;
 use apimachinery::selector::LabelSelector;
 use apimachinery::stored::{Header, StoredObject};
 use apimachinery::view::{Unstructured, View as _};
-use client::Key;
+use client::{Key, Resource};
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1 as meta;
 use k8s_openapi::apimachinery::pkg::util::intstr;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 /// An object's map of strings, labels or annotations.
 pub(crate) type Strings = BTreeMap<String, String>;
+
+/// A Kubernetes object whose type names its resource and kind.
+pub(crate) trait Object: kube::Resource<DynamicType = ()> + Serialize + DeserializeOwned {
+    /// The resource that holds objects of this type.
+    fn resource() -> Resource {
+        Resource { group: Self::group(&()), version: Self::version(&()), plural: Self::plural(&()) }
+    }
+}
+
+impl<T: kube::Resource<DynamicType = ()> + Serialize + DeserializeOwned> Object for T {}
 
 /// A count or percentage made ready to reckon with.
 pub(crate) fn int_or_string(value: &intstr::IntOrString) -> IntOrString {
@@ -38,6 +50,11 @@ pub(crate) fn key(metadata: &meta::ObjectMeta) -> Key {
     Key::new(metadata.namespace.as_deref().unwrap_or_default(), metadata.name.as_deref().unwrap_or_default())
 }
 
+/// The name of an object; empty if it has none yet.
+pub(crate) fn name(object: &impl Object) -> &str {
+    object.meta().name.as_deref().unwrap_or_default()
+}
+
 /// A count as a status holds it.
 pub(crate) fn size(count: usize) -> i32 {
     i32::try_from(count).unwrap_or(i32::MAX)
@@ -48,8 +65,17 @@ pub(crate) fn controller_uid(object: &StoredObject) -> Option<&str> {
     object.header().owner_references.iter().find(|owner| owner.controller).map(|owner| &*owner.uid)
 }
 
-/// The owner reference that makes `metadata`'s object the controller.
-pub(crate) fn controller_reference(api_version: &str, kind: &str, metadata: &meta::ObjectMeta) -> meta::OwnerReference {
+/// The owner reference that makes `object` the controller.
+pub(crate) fn controller_reference<T: Object>(object: &T) -> meta::OwnerReference {
+    controller_reference_as(&T::api_version(&()), &T::kind(&()), object.meta())
+}
+
+/// Like [`controller_reference`], for an object whose type does not name its kind.
+pub(crate) fn controller_reference_as(
+    api_version: &str,
+    kind: &str,
+    metadata: &meta::ObjectMeta,
+) -> meta::OwnerReference {
     meta::OwnerReference {
         api_version: api_version.to_owned(),
         kind: kind.to_owned(),
@@ -61,7 +87,12 @@ pub(crate) fn controller_reference(api_version: &str, kind: &str, metadata: &met
 }
 
 /// What Events about an object refer to.
-pub(crate) fn reference(api_version: &str, kind: &str, metadata: &meta::ObjectMeta) -> ObjectReference {
+pub(crate) fn reference<T: Object>(object: &T) -> ObjectReference {
+    reference_as(&T::api_version(&()), &T::kind(&()), object.meta())
+}
+
+/// Like [`reference()`], for an object whose type does not name its kind.
+pub(crate) fn reference_as(api_version: &str, kind: &str, metadata: &meta::ObjectMeta) -> ObjectReference {
     ObjectReference {
         api_version: Some(api_version.to_owned()),
         kind: Some(kind.to_owned()),

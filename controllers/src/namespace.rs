@@ -219,7 +219,7 @@ fn findings(view: &View<'_>, blocking: &[&AggregatedApi], last_failure: Option<&
 }
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
-    let namespace: Namespace = context.caches.typed(&NAMESPACES, &item.key)?;
+    let namespace: Namespace = context.caches.typed(&item.key)?;
     // A timestamp from a master whose clock is far ahead does not prolong the wait.
     let age = context.now.duration_since(namespace.metadata.deletion_timestamp.as_ref()?.0).unsigned_abs();
     if age < GRACE_PERIOD {

@@ -41,7 +41,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
     let parts: Option<Vec<Cidr>> =
         view.cluster_cidrs.iter().map(|(range, prefix)| first_free(*range, *prefix, view.taken)).collect();
     let Some(parts) = parts else {
-        let about = meta::reference("v1", "Node", &view.node.metadata);
+        let about = meta::reference(view.node);
         let message = "no part of the cluster's pod address range is free: delete nodes that are gone, or set spec.podCIDR of this node";
         plan.warn(&about, "CIDRNotAvailable", message);
         plan.wake(std::time::Duration::from_secs(30));
@@ -74,7 +74,7 @@ fn needs_cidr(node: &Node) -> bool {
 }
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
-    let node: Node = context.caches.typed(&NODES, &item.key).filter(needs_cidr)?;
+    let node: Node = context.caches.typed(&item.key).filter(needs_cidr)?;
     let taken = context.caches.pod_cidrs();
     Some(reconcile(&View { node: &node, cluster_cidrs: &context.caches.options().cluster_cidrs, taken: &taken }))
 }

@@ -9,8 +9,8 @@
 use std::time::Duration;
 
 use apimachinery::env::InjectedBug;
+use client::simulated;
 use client::storage::annotation;
-use client::{Key, simulated};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod, PodSpec, Taint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -98,7 +98,7 @@ fn decide(view: &View<'_>, judgement: &Judgement, why_silent: &str, mobility: &d
         // Operators react to the Node's change, and should find its pods unready by then.
         eviction::plan(&mut plan, view, liveness, mobility);
     } else if let Some(changes) = node_changes(view, liveness) {
-        plan.request(patch(view.node, changes, ""));
+        plan.request(Action::update(view.node, changes));
     } else {
         eviction::plan(&mut plan, view, liveness, mobility);
     }
@@ -155,24 +155,18 @@ fn unknown_conditions(view: &View<'_>, reason: &str) -> Option<Vec<NodeCondition
 }
 
 fn lose(plan: &mut Plan, view: &View<'_>, conditions: &[NodeCondition]) {
-    plan.request(patch(view.node, json!({"status": {"conditions": to_json(&conditions)}}), "status"));
-    let name = view.node.metadata.name.as_deref().unwrap_or_default();
-    let mut about = meta::reference("v1", "Node", &view.node.metadata);
+    plan.request(Action::update_status(view.node, json!({"status": {"conditions": to_json(&conditions)}})));
+    let name = meta::name(view.node);
+    let mut about = meta::reference(view.node);
     // Events of nodes are looked up by name in place of the uid, as the agent writes them.
     about.uid = Some(name.to_owned());
     plan.events.push(normal(&about, "NodeNotReady", format!("Node {name} status is now: NodeNotReady")));
 }
 
-fn patch(node: &Node, patch: serde_json::Value, subresource: &'static str) -> Action {
-    let key = Key::new("", node.metadata.name.clone().unwrap_or_default());
-    let patch = meta::at_revision(patch, node.metadata.resource_version.as_deref());
-    Action::Patch { resource: NODES, key, subresource, patch }
-}
-
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let caches = context.caches;
     let entry = caches.get(&NODES, &item.key)?;
-    let node: Node = decode(&NODES, &entry)?;
+    let node: Node = decode(&entry)?;
     let judgement = liveness::judge(context, &entry, &node);
     let has_lapsed = !matches!(judgement.liveness, NodeLiveness::Renewing);
 
@@ -199,14 +193,14 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     };
     let why_silent = if missed_the_start(context, &entry, &node) { disruption::NOT_BACK } else { STOPPED };
     let mobility = |pod: &Pod| {
-        let whole = caches.get(&PODS, &meta::key(&pod.metadata)).and_then(|entry| decode(&PODS, &entry));
+        let whole = caches.typed(&meta::key(&pod.metadata));
         whole.map_or(Mobility::Tied, |pod| mobility::of(caches, &pod))
     };
     let mut plan = decide(&view, &judgement, why_silent, &mobility);
 
     if has_lapsed
         && let Some(entry) = liveness::lease_of(context, &item.key.name)
-        && let Some(lease) = decode(&LEASES, &entry)
+        && let Some(lease) = decode(&entry)
     {
         let view = fence::View {
             pods: &pods,
@@ -233,7 +227,7 @@ fn with_all_nodes(context: &Context<'_>) -> Plan {
 }
 
 fn observe(context: &Context<'_>, entry: &Cached) -> Option<disruption::Observed> {
-    Some(disruption::Observed { node: decode(&NODES, entry)?, silent_for: silent_for(context, entry) })
+    Some(disruption::Observed { node: decode(entry)?, silent_for: silent_for(context, entry) })
 }
 
 fn view_of<'a>(context: &Context<'_>, nodes: &'a [disruption::Observed]) -> disruption::View<'a> {
@@ -256,7 +250,7 @@ fn missed_the_start(context: &Context<'_>, entry: &Cached, node: &Node) -> bool 
 
 fn all_nodes(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     let is_same = occurrence.before.zip(occurrence.after).is_some_and(|(before, after)| {
-        let both = decode::<Node>(&NODES, before).zip(decode::<Node>(&NODES, after));
+        let both = decode::<Node>(before).zip(decode::<Node>(after));
         both.is_some_and(|(before, after)| disruption::summary(&before) == disruption::summary(&after))
     });
     if !is_same {
@@ -266,7 +260,7 @@ fn all_nodes(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
 
 fn pods_on(context: &Context<'_>, node: &str, is_wanted: fn(&Cached) -> bool) -> Vec<Pod> {
     let entries = context.caches.pods_on(node).into_iter().filter(is_wanted);
-    entries.filter_map(|entry| decode(&PODS, &entry)).map(essence).collect()
+    entries.filter_map(|entry| decode(&entry)).map(essence).collect()
 }
 
 /// Without containers and volumes, which are most of a pod. A template with `nodeName` puts any number on one node.

@@ -59,7 +59,7 @@ fn hand_out(context: &Context<'_>, class: &str) -> Plan {
         return plan;
     }
     let pending = context.caches.pending_claims(class);
-    let pending = pending.iter().filter_map(|entry| decode::<PersistentVolumeClaim>(&PERSISTENT_VOLUME_CLAIMS, entry));
+    let pending = pending.iter().filter_map(|entry| decode::<PersistentVolumeClaim>(entry));
     let mut claims: Vec<_> =
         pending.map(|object| (Claim::new(&object), object.metadata.creation_timestamp.map(|time| time.0))).collect();
     claims.sort_by_key(|(claim, created)| (*created, claim.revision));
@@ -81,7 +81,7 @@ fn hand_out(context: &Context<'_>, class: &str) -> Plan {
 }
 
 fn storage_class(context: &Context<'_>, name: &str) -> Option<StorageClass> {
-    context.caches.typed(&STORAGE_CLASSES, &Key::new("", name))
+    context.caches.typed(&Key::new("", name))
 }
 
 fn waits_for_consumer(class: &StorageClass) -> bool {

@@ -74,14 +74,14 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let pod = *views(&entries).first()?;
     let node = context.caches.named(&NODES, &*pod.digest.node);
     if pod.digest.deletion.is_some()
-        && let Some(evidence) = node.as_ref().and_then(|node| Evidence::of_taint(&decode(&NODES, node)?))
+        && let Some(evidence) = node.as_ref().and_then(|node| Evidence::of_taint(&decode(node)?))
     {
-        return Some(remove(&decode(&PODS, &entries[0])?, &evidence));
+        return Some(remove(&decode(&entries[0])?, &evidence));
     }
     if node.is_none()
         && !pod.digest.node.is_empty()
         && !pod.digest.is_finished()
-        && let Some(orphan) = decode::<Pod>(&PODS, &entries[0])
+        && let Some(orphan) = decode::<Pod>(&entries[0])
     {
         return Some(collect_orphan(context, &orphan, &entries[0], &pod.digest.node));
     }
@@ -92,7 +92,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
 }
 
 fn unmark(context: &Context<'_>, entry: &Cached) -> Option<Plan> {
-    let pod: Pod = decode(&PODS, entry)?;
+    let pod: Pod = decode(entry)?;
     let mut conditions = pod.status.as_ref()?.conditions.clone()?;
     conditions.remove(conditions.iter().position(|condition| condition.reason.as_deref() == Some(BY_TAINT))?);
     let mut plan = Plan::default();
@@ -173,7 +173,7 @@ fn await_stop(context: &Context<'_>, pod: &Pod, entry: &Cached, node: &str, wait
 }
 
 fn is_out_of_service(entry: &Cached) -> bool {
-    decode::<Node>(&NODES, entry).is_some_and(|node| node_health::is_out_of_service(&node))
+    decode::<Node>(entry).is_some_and(|node| node_health::is_out_of_service(&node))
 }
 
 fn scheduled(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {

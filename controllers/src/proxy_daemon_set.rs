@@ -80,7 +80,7 @@ fn of_node(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
 fn reconcile(caches: &Caches, key: &Key) -> Option<Plan> {
     let mut plan = Plan::default();
     let entry = caches.get(&DEPLOYMENTS, key).filter(|it| is_of_proxy(it) && !it.object.header().deleting)?;
-    let (deployment, service): (Deployment, Service) = (entry.decode().ok()?, caches.typed(&SERVICES, key)?);
+    let (deployment, service): (Deployment, Service) = (entry.decode().ok()?, caches.typed(key)?);
     if !is_built_in(caches, &entry) {
         plan.wake_after = (!gateway::is_complete(caches)).then_some(DISCOVERY_WAIT);
         return Some(plan);
@@ -94,7 +94,7 @@ fn reconcile(caches: &Caches, key: &Key) -> Option<Plan> {
         && [NODE_ADDRESSES, NO_NODES].contains(&status::reason(&service))
         && spec.replicas != Some(0)
         && (present.is_some() || caches.of(&NODES).len() > 1);
-    let about = meta::reference("apps/v1", "Deployment", &deployment.metadata);
+    let about = meta::reference(&deployment);
     let obstacle = obstacle(caches, spec.template.spec.as_ref()?, present.as_ref()).filter(|_| is_needed);
     if let Some(why) = &obstacle {
         plan.warn(&about, REASON, format!("Only the nodes of this Deployment's pods answer: {why}"));
@@ -153,7 +153,7 @@ fn manifest(key: &Key, deployment: &Deployment) -> Value {
         term.match_expressions.get_or_insert_default().push(NodeSelectorRequirement { key, operator, values: None });
     }
     let labels = &deployment.metadata.labels;
-    let owner = meta::controller_reference("apps/v1", "Deployment", &deployment.metadata);
+    let owner = meta::controller_reference(deployment);
     json!({
         "apiVersion": "apps/v1", "kind": "DaemonSet",
         "metadata": {"namespace": &*key.namespace, "name": &*key.name, "labels": labels, "ownerReferences": [owner]},

@@ -18,7 +18,7 @@ use crate::framework::caches::resources::{PODS, REPLICA_SETS};
 use crate::framework::caches::{Cached, Caches, decode};
 use crate::framework::plan::{Action, Burst, Plan, PlannedRequest};
 use crate::framework::{Context, Controller, Failure, Item, Occurrence, Waker, Watch, controller_of, itself};
-use crate::meta::Names;
+use crate::meta::{self, Names};
 use crate::pod_digest::PodDigest;
 use crate::shared::batching::pause_left;
 use crate::shared::pod_control::{Claim, Owner, reassign, views, wake_adopters};
@@ -50,12 +50,8 @@ pub(crate) struct Kind {
     pub(crate) read: fn(&Cached) -> Option<ReplicaSet>,
 }
 
-static REPLICA_SET: Kind = Kind {
-    api_version: "apps/v1",
-    name: "ReplicaSet",
-    resource: REPLICA_SETS,
-    read: |entry| decode(&REPLICA_SETS, entry),
-};
+static REPLICA_SET: Kind =
+    Kind { api_version: "apps/v1", name: "ReplicaSet", resource: REPLICA_SETS, read: |entry| decode(entry) };
 
 impl Kind {
     fn owner<'a>(&self, replica_set: &'a ReplicaSet) -> Owner<'a> {
@@ -135,7 +131,7 @@ fn manage(plan: &mut Plan, owner: Owner<'_>, view: &View<'_>, active: &[PodView<
 }
 
 fn create(owner: Owner<'_>, replica_set: &ReplicaSet, names: &mut Names) -> PlannedRequest {
-    let base = format!("{}-", replica_set.metadata.name.as_deref().unwrap_or_default());
+    let base = format!("{}-", meta::name(replica_set));
     let name = names.generate(&base);
     owner.create(&owner.pod(replica_set.spec.template.clone().unwrap_or_default(), base, name))
 }

@@ -56,7 +56,7 @@ fn patch(claim: &Cached, subresource: &'static str, patch: Value) -> Action {
 /// One write at a time: each wakes the claim again.
 fn reconcile(context: &Context<'_>, key: &Key) -> Option<Plan> {
     let entry = context.caches.get(&RESOURCE_CLAIMS, key)?;
-    let claim: ResourceClaim = decode(&RESOURCE_CLAIMS, &entry)?;
+    let claim: ResourceClaim = decode(&entry)?;
     let (header, mut plan) = (entry.object.header(), Plan::default());
     let (mut remaining, mut unknown) = (Vec::new(), Vec::new());
     for consumer in consumers(&claim) {
@@ -124,7 +124,7 @@ fn of_pod(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
 fn of_claim(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     itself(occurrence, wake);
     let [before, after] = [occurrence.before, occurrence.after].map(|entry| {
-        let claim: ResourceClaim = decode(&RESOURCE_CLAIMS, entry?)?;
+        let claim: ResourceClaim = decode(entry?)?;
         Some((is_allocated(&claim), claim.metadata.uid))
     });
     if before != after {

@@ -8,7 +8,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
 use crate::framework::caches::resources::{CONFIG_MAPS, NAMESPACES};
-use crate::framework::plan::merge_diff::json as to_json;
 use crate::framework::plan::{Action, Plan};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
 use crate::namespace::is_active;
@@ -61,7 +60,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
                 data: Some(data),
                 ..ConfigMap::default()
             };
-            plan.request(Action::Create { resource: CONFIG_MAPS, body: to_json(&config_map) });
+            plan.request(Action::create(&config_map));
         }
         Some(present) if present.data.as_ref() != Some(&data) => {
             let patch = json!({"data": data});
@@ -74,8 +73,8 @@ pub fn reconcile(view: &View<'_>) -> Plan {
 }
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
-    let namespace: Namespace = context.caches.typed(&NAMESPACES, &item.key)?;
-    let present: Option<ConfigMap> = context.caches.typed(&CONFIG_MAPS, &Key::new(item.key.name.clone(), NAME));
+    let namespace: Namespace = context.caches.typed(&item.key)?;
+    let present: Option<ConfigMap> = context.caches.typed(&Key::new(item.key.name.clone(), NAME));
     let root_ca_pem = &context.caches.options().root_ca_pem;
     Some(reconcile(&View { namespace: &namespace, present: present.as_ref(), root_ca_pem }))
 }

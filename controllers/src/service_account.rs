@@ -5,7 +5,6 @@ use k8s_openapi::api::core::v1::{Namespace, ServiceAccount};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::framework::caches::resources::{NAMESPACES, SERVICE_ACCOUNTS};
-use crate::framework::plan::merge_diff::json as to_json;
 use crate::framework::plan::{Action, Plan};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
 use crate::namespace::is_active;
@@ -43,12 +42,12 @@ pub fn reconcile(view: &View<'_>) -> Plan {
         },
         ..ServiceAccount::default()
     };
-    plan.request(Action::Create { resource: SERVICE_ACCOUNTS, body: to_json(&account) });
+    plan.request(Action::create(&account));
     plan
 }
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
-    let namespace: Namespace = context.caches.typed(&NAMESPACES, &item.key)?;
+    let namespace: Namespace = context.caches.typed(&item.key)?;
     let account = Key::new(item.key.name.clone(), NAME);
     let present = context.caches.get(&SERVICE_ACCOUNTS, &account).is_some();
     Some(reconcile(&View { namespace: &namespace, present }))

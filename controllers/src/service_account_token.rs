@@ -15,7 +15,6 @@ use crate::framework::caches::resources::{SECRETS, SERVICE_ACCOUNTS};
 use crate::framework::caches::{Cached, decode};
 use crate::framework::plan::{Action, Deletion, Plan, PlannedRequest, Precondition};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
-use crate::meta::at_revision;
 
 const TYPE: &str = "kubernetes.io/service-account-token";
 const ACCOUNT: &str = "kubernetes.io/service-account.name";
@@ -56,7 +55,7 @@ pub fn reconcile(view: &View<'_>, item: &Item) -> Plan {
     let account = Key::new(item.key.namespace.clone(), name);
     let uid = uid.map(str::to_owned);
     plan.request(Action::Confirm(Precondition::Absent { resource: SERVICE_ACCOUNTS, key: account, uid }));
-    plan.request(Deletion::new(SECRETS, metadata, "its ServiceAccount is gone"));
+    plan.request(Deletion::of(view.secret, "its ServiceAccount is gone"));
     plan
 }
 
@@ -81,8 +80,7 @@ fn complete(view: &View<'_>, account: &ServiceAccount, item: &Item) -> Option<Ac
         return None;
     }
     let patch = json!({ "data": missing, "metadata": { "annotations": { ACCOUNT_UID: account.metadata.uid } } });
-    let patch = at_revision(patch, secret.metadata.resource_version.as_deref());
-    Some(Action::patch(SECRETS, item.key.clone(), patch))
+    Some(Action::update(secret, patch))
 }
 
 /// Strikes a secret that is gone out of the accounts that name it.
@@ -92,9 +90,7 @@ fn forget(accounts: &[ServiceAccount], secret: &Key) -> Plan {
     let strike = |account: &ServiceAccount| {
         let named = account.secrets.as_ref().filter(|named| named.iter().any(is_it))?;
         let rest: Vec<&ObjectReference> = named.iter().filter(|reference| !is_it(reference)).collect();
-        let patch = at_revision(json!({ "secrets": rest }), account.metadata.resource_version.as_deref());
-        let key = Key::new(secret.namespace.clone(), account.metadata.name.as_deref()?);
-        Some(PlannedRequest::from(Action::patch(SERVICE_ACCOUNTS, key, patch)))
+        Some(PlannedRequest::from(Action::update(account, json!({ "secrets": rest }))))
     };
     let patches: Vec<PlannedRequest> = accounts.iter().filter_map(strike).collect();
     if !patches.is_empty() {
@@ -108,13 +104,12 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let caches = context.caches;
     let Some(entry) = caches.get(&SECRETS, &item.key) else {
         let accounts = caches.of(&SERVICE_ACCOUNTS).in_namespace(&item.key.namespace);
-        let accounts: Vec<ServiceAccount> =
-            accounts.iter().filter_map(|account| decode(&SERVICE_ACCOUNTS, account)).collect();
+        let accounts: Vec<ServiceAccount> = accounts.iter().filter_map(|account| decode(account)).collect();
         return Some(forget(&accounts, &item.key));
     };
-    let secret: Secret = decode(&SECRETS, &entry).filter(|_| is_for_token(&entry))?;
+    let secret: Secret = decode(&entry).filter(|_| is_for_token(&entry))?;
     let account = annotation(&secret, ACCOUNT).map(|name| Key::new(item.key.namespace.clone(), name))?;
-    let account: Option<ServiceAccount> = caches.typed(&SERVICE_ACCOUNTS, &account);
+    let account: Option<ServiceAccount> = caches.typed(&account);
     let root_ca_pem = &context.caches.options().root_ca_pem;
     Some(reconcile(&View { secret: &secret, account: account.as_ref(), root_ca_pem }, item))
 }

@@ -14,7 +14,6 @@ use serde_json::{Value, json};
 use crate::framework::caches::resources::{SERVICE_CIDRS, SERVICES};
 use crate::framework::plan::{Action, Plan};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
-use crate::meta::at_revision;
 use crate::shared::wall_clock;
 
 const FINALIZER: &str = "networking.k8s.io/service-cidr-finalizer";
@@ -42,19 +41,15 @@ fn terminating(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
 }
 
 fn reconcile(context: &Context<'_>, item: &Item) -> Option<Plan> {
-    let object: ServiceCIDR =
-        context.caches.typed(&SERVICE_CIDRS, &item.key).filter(|_| &*item.key.name != "kubernetes")?;
+    let object: ServiceCIDR = context.caches.typed(&item.key).filter(|_| &*item.key.name != "kubernetes")?;
     let mut finalizers = object.metadata.finalizers.clone().unwrap_or_default();
     let is_kept = finalizers.iter().any(|finalizer| finalizer == FINALIZER);
-    let patch = |subresource, patch| {
-        let patch = at_revision(patch, object.metadata.resource_version.as_deref());
-        Action::Patch { resource: SERVICE_CIDRS, key: item.key.clone(), subresource, patch }
-    };
+
     let mut plan = Plan::default();
     let status = match &object.metadata.deletion_timestamp {
         None if !is_kept => {
             finalizers.push(FINALIZER.to_owned());
-            plan.request(patch("", json!({ "metadata": { "finalizers": finalizers } })));
+            plan.request(Action::update(&object, json!({ "metadata": { "finalizers": finalizers } })));
             None
         }
         None => ready(context, &object, "True", "", "Kubernetes Service CIDR is ready"),
@@ -66,7 +61,7 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Option<Plan> {
                 Ok(left) if !left.is_zero() => plan.wake(left),
                 _ => {
                     finalizers.retain(|finalizer| finalizer != FINALIZER);
-                    plan.request(patch("", json!({ "metadata": { "finalizers": finalizers } })));
+                    plan.request(Action::update(&object, json!({ "metadata": { "finalizers": finalizers } })));
                 }
             }
             let message =
@@ -75,7 +70,7 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Option<Plan> {
         }
     };
     if let Some(status) = status {
-        plan.request(patch("status", status));
+        plan.request(Action::update_status(&object, status));
     }
     Some(plan)
 }

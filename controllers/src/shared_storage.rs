@@ -129,8 +129,7 @@ impl Work<'_> {
         let secret_ref = (share.engine == Engine::CephFs).then(|| build!(SecretReference { namespace, name }));
         let key = secret_ref.as_ref().map(|secret| {
             let key = Key::new(secret.namespace.as_str(), secret.name.as_str());
-            let value =
-                self.context.caches.typed::<Secret>(&SECRETS, &key).and_then(|secret| secret.data?.remove("key"));
+            let value = self.context.caches.typed::<Secret>(&key).and_then(|secret| secret.data?.remove("key"));
             let missing = || format!("create the Secret {key} with the Ceph user's key as its entry \"key\"");
             value.map(|value| String::from_utf8_lossy(&value.0).into_owned()).ok_or_else(missing)
         });

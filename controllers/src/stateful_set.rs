@@ -24,7 +24,7 @@ use crate::framework::caches::decode;
 use crate::framework::caches::resources::{CONTROLLER_REVISIONS, PERSISTENT_VOLUME_CLAIMS, PODS, STATEFUL_SETS};
 use crate::framework::plan::Plan;
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, controller_of, itself};
-use crate::meta::{self, key};
+use crate::meta::{self, key, name};
 use crate::pod_digest::Phase;
 use crate::replica_set::available_in;
 use crate::shared::controller_revision;
@@ -178,13 +178,9 @@ impl<'a> Set<'a> {
     }
 }
 
-fn name(stateful_set: &StatefulSet) -> &str {
-    stateful_set.metadata.name.as_deref().unwrap_or_default()
-}
-
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let caches = context.caches;
-    let stateful_set: StatefulSet = caches.typed(&STATEFUL_SETS, &item.key)?;
+    let stateful_set: StatefulSet = caches.typed(&item.key)?;
     let uid = stateful_set.metadata.uid.as_deref()?;
     let (namespace, name) = (&item.key.namespace, &item.key.name);
     let mut pods = caches.of(&PODS).owned_by(uid);
@@ -204,7 +200,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     if stateful_set.spec.volume_claim_templates.as_ref().is_some_and(|templates| !templates.is_empty()) {
         let all = caches.of(&PERSISTENT_VOLUME_CLAIMS).in_namespace(namespace).into_iter();
         let named = all.filter(|claim| claims::may_belong(&claim.object.header().name, name));
-        claims.extend(named.filter_map(|entry| decode(&PERSISTENT_VOLUME_CLAIMS, &entry)));
+        claims.extend(named.filter_map(|entry| decode(&entry)));
     }
     Some(reconcile(&View {
         stateful_set: &stateful_set,

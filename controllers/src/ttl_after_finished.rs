@@ -36,7 +36,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
     match Duration::try_from(end.duration_since(view.now)) {
         Ok(left) if !left.is_zero() => plan.wake(left),
         _ => {
-            let deletion = Deletion::new(JOBS, metadata, "its ttlSecondsAfterFinished has passed");
+            let deletion = Deletion::of(view.job, "its ttlSecondsAfterFinished has passed");
             plan.request(deletion.with_propagation(Propagation::Foreground));
         }
     }
@@ -54,7 +54,7 @@ fn finished_at(job: &Job) -> Option<Timestamp> {
 }
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
-    let job: Job = context.caches.typed(&JOBS, &item.key)?;
+    let job: Job = context.caches.typed(&item.key)?;
     let now = context.now.checked_add(wall_clock::skew(context, item, finished_at(&job)?)).ok()?;
     Some(reconcile(&View { job: &job, now }))
 }

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use super::ledger::HOUR;
 use super::*;
 use crate::framework::caches::Served;
-use crate::framework::caches::resources::{HOST_CLAIMS, INGRESS_CLASSES, INGRESSES, SERVICES};
+use crate::framework::caches::resources::{HOST_CLAIMS, INGRESS_CLASSES, INGRESSES, SECRETS, SERVICES};
 
 /// The beginning of 2026.
 const NOW: i64 = 1_767_225_600;
@@ -84,7 +84,7 @@ impl Cluster {
     fn status(&self, key: &str, now: i64) -> Option<AcmeCertificateStatus> {
         assert!((0..200).any(|_| !self.write_once(now)), "the writes do not end");
         let (namespace, name) = key.split_once('/').unwrap();
-        self.caches.typed::<AcmeCertificate>(&ACME_CERTIFICATES, &Key::new(namespace, name))?.status
+        self.caches.typed::<AcmeCertificate>(&Key::new(namespace, name))?.status
     }
 
     #[track_caller]

@@ -14,13 +14,13 @@ use tokio::time::Instant;
 use super::attachment_name;
 use crate::framework::Context;
 use crate::framework::caches::resources::{
-    CSI_DRIVERS, LEASES, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, VOLUME_ATTACHMENTS,
+    LEASES, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, VOLUME_ATTACHMENTS,
 };
 use crate::framework::caches::storage::{
     ATTACHED_VOLUME, claim_of, inline_disks_of, pod_with_storage, volume_of, volumes_of,
 };
 use crate::framework::caches::{Cached, Caches, Digest, decode};
-use crate::meta::reference;
+use crate::meta::{self, reference};
 use crate::node_health::{UNREACHABLE, is_out_of_service, readiness, ready_condition, taints_of};
 use crate::shared::forced_deletion::enforced_after;
 
@@ -49,7 +49,7 @@ impl Fence {
     fn of(context: &Context<'_>, node: &NodeState, volume: &str) -> Option<Self> {
         node.fenced.lines().find(|fenced| node.unreachable && *fenced == volume)?;
         let entry = context.caches.get(&LEASES, &Key::new("kube-node-lease", node.key.name.clone()))?;
-        let lease: Lease = decode(&LEASES, &entry)?;
+        let lease: Lease = decode(&entry)?;
         let age = context.elapsed_since(context.caches.renewed(&entry));
         let wait = enforced_after(&lease)?;
         Some(Self { remaining: wait.saturating_sub(age), lease })
@@ -75,7 +75,7 @@ pub(super) struct Attachment {
 
 impl Attachment {
     pub(super) fn key(&self) -> Key {
-        Key::new("", self.object.metadata.name.as_deref().unwrap_or_default())
+        Key::new("", meta::name(&self.object))
     }
 
     pub(super) fn is_deleting(&self) -> bool {
@@ -102,7 +102,7 @@ pub(super) struct NodeState {
 
 impl NodeState {
     pub(super) fn of(entry: &Cached) -> Option<Self> {
-        let node: Node = decode(&NODES, entry)?;
+        let node: Node = decode(entry)?;
         let ready = readiness(&node) == "True";
         let out_of_service = is_out_of_service(&node);
         // A fence expires before a node that its observers still hear becomes Unknown.
@@ -147,7 +147,7 @@ pub(super) fn places(context: &Context<'_>, csi: &CsiVolume) -> BTreeMap<String,
     let (caches, name) = (context.caches, csi.unique_name());
     let volumes = caches.naming_csi_volume(&PERSISTENT_VOLUMES, &name);
     let mut places: BTreeMap<String, Place> = BTreeMap::new();
-    let driver = caches.typed::<CSIDriver>(&CSI_DRIVERS, &Key::new("", &*csi.driver));
+    let driver = caches.typed::<CSIDriver>(&Key::new("", &*csi.driver));
     if driver.is_none_or(|driver| driver.spec.attach_required != Some(false)) {
         let attached = volumes.iter().filter_map(|entry| volume_of(entry)).filter(|it| it.attached_as.is_some());
         let by_claim = attached.filter_map(|volume| uses_by_claim(caches, &volume)).flatten();
@@ -158,7 +158,7 @@ pub(super) fn places(context: &Context<'_>, csi: &CsiVolume) -> BTreeMap<String,
     let by_name =
         volumes.iter().flat_map(|entry| caches.naming_volume(&VOLUME_ATTACHMENTS, &entry.object.header().name));
     for entry in caches.naming_csi_volume(&VOLUME_ATTACHMENTS, &name).into_iter().chain(by_name) {
-        let Some(object) = decode::<VolumeAttachment>(&VOLUME_ATTACHMENTS, &entry) else { continue };
+        let Some(object) = decode::<VolumeAttachment>(&entry) else { continue };
         let node = object.spec.node_name.clone();
         // One with another name is somebody's own.
         if *entry.object.header().name == *attachment_name(csi, &node) {
@@ -194,7 +194,7 @@ fn uses_by_claim(caches: &Caches, volume: &Volume) -> Option<Vec<(String, Use)>>
         let mut own = volumes_of(&pod).filter(|source| source.ephemeral.is_none() || is_owner);
         own.find(|source| claim_name(&header.name, source).as_deref() == Some(&*claim.key.name))?;
         let used = Use {
-            pod: reference("v1", "Pod", &pod.metadata),
+            pod: reference(&pod),
             volume: volume.name.clone(),
             source: json!({"persistentVolumeName": volume.name}),
             single_node: volume.single_node,
@@ -212,7 +212,7 @@ fn inline_uses(caches: &Caches, csi: &CsiVolume) -> Vec<(String, Use)> {
         let disk = inline_disks_of(&pod).find(|disk| CsiVolume::of(disk).as_ref() == Some(csi))?;
         let Volume { name, single_node, .. } = Volume::new(&disk);
         let source = json!({"inlineVolumeSpec": disk.spec});
-        Some((node.to_owned(), Use { pod: reference("v1", "Pod", &pod.metadata), volume: name, source, single_node }))
+        Some((node.to_owned(), Use { pod: reference(&pod), volume: name, source, single_node }))
     });
     uses.collect()
 }

@@ -33,7 +33,7 @@ fn wake_pod(caches: &Caches, entry: &Cached, wake: &mut Waker<'_>) {
 }
 
 fn wake_attachment(caches: &Caches, entry: &Cached, wake: &mut Waker<'_>) {
-    let Some(attachment) = decode::<VolumeAttachment>(&VOLUME_ATTACHMENTS, entry) else { return };
+    let Some(attachment) = decode::<VolumeAttachment>(entry) else { return };
     if let Some(volume) = annotation(&attachment.metadata, ATTACHED_VOLUME) {
         wake.named(VOLUME_ATTACHMENTS, volume);
     } else if let Some(name) = attachment.spec.source.persistent_volume_name

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::Value;
 
-use super::{SCHEDULED, View, job_name, owner};
+use super::{SCHEDULED, View, job_name};
 use crate::framework::plan::merge_diff::between;
 use crate::framework::plan::{Plan, normal};
 use crate::job::finished;
@@ -23,19 +23,19 @@ pub(super) struct Children<'a> {
 
 impl<'a> Children<'a> {
     pub(super) fn new(plan: &mut Plan, view: &View<'a>) -> Self {
-        let about = owner(view.cron_job).about();
+        let about = meta::reference(view.cron_job);
         let before = view.cron_job.status.clone().unwrap_or_default();
         let listed = before.active.clone().unwrap_or_default();
         let is_listed = |job: &Job| listed.iter().any(|one| one.uid == job.metadata.uid);
         let (mut active, mut new): (Vec<&Job>, Vec<ObjectReference>) = (Vec::new(), Vec::new());
         for job in view.jobs {
-            let name = job.metadata.name.as_deref().unwrap_or_default();
+            let name = meta::name(job);
             match job.status.as_ref().and_then(finished) {
                 None if is_listed(job) => active.push(job),
                 // Whoever began it had no time to say so.
                 None if scheduled(view, job).is_some() => {
                     active.push(job);
-                    new.push(meta::reference("batch/v1", "Job", &job.metadata));
+                    new.push(meta::reference(job));
                 }
                 None => {
                     let message = format!("Saw a job that the controller did not create or forgot: {name}");

@@ -2,9 +2,10 @@
 
 use jiff::{SignedDuration, Timestamp};
 
+use super::View;
 use super::timetable::Timetable;
-use super::{View, owner};
 use crate::framework::plan::Plan;
+use crate::meta;
 use crate::shared::wall_clock;
 
 /// From so many times missed on, a clock must be wrong, or nobody has acted for long.
@@ -26,7 +27,7 @@ struct Recent {
 }
 
 pub(super) fn due(plan: &mut Plan, view: &View<'_>, last: Option<Timestamp>, timetable: &Timetable) -> Due {
-    let about = owner(view.cron_job).about();
+    let about = meta::reference(view.cron_job);
     let created = view.cron_job.metadata.creation_timestamp.as_ref().map(|time| time.0);
     let since = last.or(created).unwrap_or(view.now);
     let deadline = view.cron_job.spec.starting_deadline_seconds.map(SignedDuration::from_secs);

@@ -2,10 +2,10 @@
 
 use k8s_openapi::api::batch::v1::Job;
 
-use super::{View, owner};
-use crate::framework::caches::resources::JOBS;
+use super::View;
 use crate::framework::plan::{Deletion, Plan, PlannedRequest, normal, warning};
 use crate::job::finished;
+use crate::meta;
 use crate::shared::wall_clock;
 
 /// Deletes the oldest Jobs beyond the limits.
@@ -32,9 +32,9 @@ pub(super) fn clean_up(plan: &mut Plan, view: &View<'_>) {
 
 /// Deletes a Job, and says so.
 pub(super) fn delete(view: &View<'_>, job: &Job, reason: &'static str) -> PlannedRequest {
-    let about = owner(view.cron_job).about();
+    let about = meta::reference(view.cron_job);
     let name = job.metadata.name.clone().unwrap_or_default();
-    PlannedRequest::from(Deletion::new(JOBS, &job.metadata, reason).while_owned_as_observed())
+    PlannedRequest::from(Deletion::of(job, reason).while_owned_as_observed())
         .say(normal(&about, "SuccessfulDelete", format!("Deleted job {name}")))
         .complain(warning(&about, "FailedDelete", "Deleted job: "))
 }

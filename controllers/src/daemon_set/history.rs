@@ -4,12 +4,11 @@ use apimachinery::stored::StoredObject;
 use k8s_openapi::api::apps::v1::ControllerRevision;
 use serde_json::json;
 
+use super::View;
 use super::facts::Facts;
 use super::pods::REVISION_HASH;
-use super::{View, owner};
 use crate::framework::caches::Cached;
-use crate::framework::caches::resources::{CONTROLLER_REVISIONS, DAEMON_SETS};
-use crate::framework::plan::merge_diff::json as to_json;
+use crate::framework::caches::resources::CONTROLLER_REVISIONS;
 use crate::framework::plan::{Action, Deletion, Plan, PlannedRequest};
 use crate::meta;
 use crate::shared::controller_revision::{self, normal, template};
@@ -63,18 +62,18 @@ pub(super) fn settle<'a>(plan: &mut Plan, view: &View<'a>, mut all: Vec<&'a Revi
 
 /// Creates the revision of the template, or counts that its name is taken: the next try gets another name.
 fn create(plan: &mut Plan, view: &View<'_>, number: i64) {
-    let (owner, status) = (owner(view.daemon_set), view.daemon_set.status.as_ref());
+    let status = view.daemon_set.status.as_ref();
     let collisions = status.and_then(|status| status.collision_count).unwrap_or_default();
-    let reference = meta::controller_reference(owner.api_version, owner.kind, owner.metadata);
-    let (pods, named) = (&view.daemon_set.spec.template, (&*owner.key().name, REVISION_HASH));
-    let revision = controller_revision::build(owner.metadata, reference, pods, named, (number, collisions));
-    let name = revision.metadata.name.as_deref().unwrap_or_default();
+    let pods = &view.daemon_set.spec.template;
+    let named = (meta::name(view.daemon_set), REVISION_HASH);
+    let revision = controller_revision::build(view.daemon_set, pods, named, (number, collisions));
+    let name = meta::name(&revision);
     if view.revisions.iter().any(|other| *other.object.header().name == *name) {
         let patch = json!({"status": {"collisionCount": collisions + 1}});
-        plan.request(Action::update_status(DAEMON_SETS, &view.daemon_set.metadata, patch));
+        plan.request(Action::update_status(view.daemon_set, patch));
         return;
     }
-    plan.request(Action::Create { resource: CONTROLLER_REVISIONS, body: to_json(&revision) });
+    plan.request(Action::create(&revision));
 }
 
 impl History<'_> {

@@ -8,7 +8,7 @@ use super::node::add_tolerations;
 use super::pods::{FAILURES, REVISION_HASH};
 use super::{Create, owner};
 use crate::framework::plan::{Burst, PlannedRequest};
-use crate::meta::Names;
+use crate::meta::{self, Names};
 
 /// Annotation of a DaemonSet and label of its pods: how many templates there have been.
 const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
@@ -43,7 +43,7 @@ fn pod(facts: &Facts<'_>, create: &Create, names: &mut Names) -> Pod {
     let mut spec = spec(daemon_set);
     tie(&mut spec, &create.node);
     template.spec = Some(spec);
-    let base = format!("{}-", daemon_set.metadata.name.as_deref().unwrap_or_default());
+    let base = format!("{}-", meta::name(daemon_set));
     let name = names.generate(&base);
     owner(daemon_set).pod(template, base, name)
 }

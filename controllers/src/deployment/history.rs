@@ -1,7 +1,6 @@
 //! Deletes old ReplicaSets beyond `revisionHistoryLimit`.
 
 use super::{Sets, View, actual, annotations, asked, by_creation};
-use crate::framework::caches::resources::REPLICA_SETS;
 use crate::framework::plan::{Deletion, Plan, PlannedRequest};
 
 /// Deletes the oldest revisions beyond `spec.revisionHistoryLimit`, only empty ones.
@@ -16,7 +15,6 @@ pub(super) fn clean_up(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>) {
         actual(replica_set) == 0 && asked(replica_set) == 0 && replica_set.metadata.generation <= observed
     });
     let reason = "it is empty, and beyond its Deployment's revisionHistoryLimit";
-    let deletions =
-        settled.map(|replica_set| PlannedRequest::from(Deletion::new(REPLICA_SETS, &replica_set.metadata, reason)));
+    let deletions = settled.map(|replica_set| PlannedRequest::from(Deletion::of(*replica_set, reason)));
     plan.together(deletions);
 }

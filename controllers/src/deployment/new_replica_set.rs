@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use super::annotations::{self, REVISION, REVISION_HISTORY};
 use super::rolling::new_size;
-use super::{Sets, View, key, name, patch_replica_set};
-use crate::framework::caches::resources::{DEPLOYMENTS, REPLICA_SETS};
+use super::{Sets, View, key, name};
+use crate::framework::caches::resources::DEPLOYMENTS;
 use crate::framework::plan::merge_diff::json as to_json;
 use crate::framework::plan::{Action, Plan, PlannedRequest, normal, warning};
 use crate::meta;
@@ -73,11 +73,14 @@ pub(super) fn ensure<'a>(plan: &mut Plan, view: &View<'_>, sets: &Sets<'a>) -> E
     if view.replica_sets.iter().any(|other| name(other) == chosen) {
         return Ensured::Collision;
     }
-    let about = meta::reference("apps/v1", "Deployment", &view.deployment.metadata);
+    let about = meta::reference(view.deployment);
     let size = super::asked(&body);
     let revision = next_revision(sets).to_string();
-    let mut request = PlannedRequest::from(Action::Create { resource: REPLICA_SETS, body: to_json(&body) })
-        .complain(warning(&about, "ReplicaSetCreateError", format!("Failed to create new replica set {chosen:?}: ")));
+    let mut request = PlannedRequest::from(Action::create(&body)).complain(warning(
+        &about,
+        "ReplicaSetCreateError",
+        format!("Failed to create new replica set {chosen:?}: "),
+    ));
     if size > 0 {
         request = request.say(normal(
             &about,
@@ -109,7 +112,7 @@ fn build(view: &View<'_>, spec: &DeploymentSpec, sets: &Sets<'_>) -> ReplicaSet 
             namespace: metadata.namespace.clone(),
             labels: Some(labels),
             annotations: Some(annotations),
-            owner_references: Some(vec![meta::controller_reference("apps/v1", "Deployment", metadata)]),
+            owner_references: Some(vec![meta::controller_reference(view.deployment)]),
             ..ObjectMeta::default()
         },
         spec: ReplicaSetSpec {
@@ -162,7 +165,7 @@ fn update(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>, new: &ReplicaSet) {
             .set_json(min_ready(spec.min_ready_seconds));
     }
     if patch != json!({}) {
-        plan.request(patch_replica_set(new, patch));
+        plan.request(Action::update(new, patch));
     }
     note_revision(plan, view, &revision.to_string());
 }

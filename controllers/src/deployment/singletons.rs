@@ -9,7 +9,7 @@ use k8s_openapi::api::apps::v1::Deployment;
 use serde_json::json;
 
 use crate::framework::caches::resources::{DEPLOYMENTS, PODS, REPLICA_SETS};
-use crate::framework::caches::{Cached, Caches, Digest, decode, mentions};
+use crate::framework::caches::{Cached, Caches, Digest, mentions};
 use crate::framework::plan::{Action, Plan, PlannedRequest};
 use crate::framework::{Context, Controller, Occurrence, Waker, Watch};
 use crate::pod_digest::annotations;
@@ -28,7 +28,7 @@ pub static CONTROLLER: Controller = Controller {
 
 fn annotate_pods(context: &Context<'_>, key: &Key) -> Option<Plan> {
     let caches = context.caches;
-    let deployment: Deployment = decode(&DEPLOYMENTS, &*caches.get(&DEPLOYMENTS, key)?)?;
+    let deployment: Deployment = caches.typed(key)?;
     if deployment.spec.strategy?.type_? != RECREATE {
         return None;
     }

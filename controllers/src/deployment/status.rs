@@ -12,6 +12,7 @@ use super::{Sets, View, actual, available, key, name, wanted};
 use crate::framework::caches::resources::DEPLOYMENTS;
 use crate::framework::plan::merge_diff::between;
 use crate::framework::plan::{Action, Plan};
+use crate::meta;
 
 const AVAILABLE: &str = "Available";
 const PROGRESSING: &str = "Progressing";
@@ -124,7 +125,7 @@ fn progress(
     let reason = present.as_ref().and_then(|condition| condition.reason.as_deref());
     let what = match sets.new {
         Some(new) => format!("ReplicaSet {:?}", name(new)),
-        None => format!("Deployment {:?}", view.deployment.metadata.name.as_deref().unwrap_or_default()),
+        None => format!("Deployment {:?}", meta::name(view.deployment)),
     };
     // Once complete, a lost pod is the replica set's business and no new rollout.
     if after.replicas == after.updated_replicas && reason == Some(NEW_AVAILABLE) {

@@ -11,7 +11,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use serde_json::json;
 
 use super::{Required, View, count};
-use crate::framework::caches::resources::POD_DISRUPTION_BUDGETS;
 use crate::framework::plan::merge_diff::{json as to_json, merge_diff};
 use crate::framework::plan::{Action, Plan, normal};
 use crate::meta;
@@ -48,7 +47,7 @@ pub(super) fn report(plan: &mut Plan, view: &View<'_>, required: &Required) {
         },
     );
     if changed && view.pods.is_empty() {
-        plan.events.push(normal(&about(view), "NoPods", "No pod is selected"));
+        plan.events.push(normal(&meta::reference(view.budget), "NoPods", "No pod is selected"));
     }
 }
 
@@ -59,7 +58,7 @@ pub(super) fn report_failure(plan: &mut Plan, view: &View<'_>, why: &str) {
     let after = PodDisruptionBudgetStatus { conditions: Some(conditions), disruptions_allowed: Some(0), ..before };
     if write(plan, view, &after) {
         let message = format!("The pods that should be there cannot be counted: {why}");
-        plan.warn(&about(view), "CalculateExpectedPodCountFailed", message);
+        plan.warn(&meta::reference(view.budget), "CalculateExpectedPodCountFailed", message);
     }
 }
 
@@ -115,15 +114,8 @@ fn conditions(
 /// True when there is something to write.
 fn write(plan: &mut Plan, view: &View<'_>, after: &PodDisruptionBudgetStatus) -> bool {
     let Some(patch) = merge_diff(&to_json(&view.budget.status), &to_json(after)) else { return false };
-    let metadata = &view.budget.metadata;
-    let key = meta::key(metadata);
-    let patch = meta::at_revision(json!({ "status": patch }), metadata.resource_version.as_deref());
-    plan.request(Action::patch_status(POD_DISRUPTION_BUDGETS, key, patch));
+    plan.request(Action::update_status(view.budget, json!({ "status": patch })));
     true
-}
-
-fn about(view: &View<'_>) -> ObjectReference {
-    meta::reference("policy/v1", "PodDisruptionBudget", &view.budget.metadata)
 }
 
 fn reference(pod: &StoredObject) -> ObjectReference {

@@ -62,7 +62,7 @@ fn reconcile(endpoints: Option<&Endpoints>, slices: &[EndpointSlice], seed: u64)
         subsets.iter().map(|all| addresses(all).count().saturating_sub(ADDRESSES_PER_SUBSET_MAX)).sum();
     if skipped > 0 && !writes.is_empty() {
         let message = format!("A subset may have {ADDRESSES_PER_SUBSET_MAX} addresses; {skipped} were not mirrored");
-        plan.warn(&meta::reference("v1", "Endpoints", &endpoints.metadata), "TooManyAddressesToMirror", message);
+        plan.warn(&meta::reference(endpoints), "TooManyAddressesToMirror", message);
     }
     plan.together(writes);
     if !burst.is_full() {
@@ -83,7 +83,7 @@ fn metadata(endpoints: &Endpoints) -> ObjectMeta {
         namespace: own.namespace.clone(),
         labels: Some(labels),
         annotations: Some(annotations),
-        owner_references: Some(vec![meta::controller_reference("v1", "Endpoints", own)]),
+        owner_references: Some(vec![meta::controller_reference(endpoints)]),
         ..ObjectMeta::default()
     }
 }
@@ -134,12 +134,12 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let caches = context.caches;
     let slices = caches.of(&ENDPOINT_SLICES).in_namespace(&item.key.namespace);
     let slices = slices.iter().filter(|slice| service_of(slice) == Some(&*item.key.name));
-    let slices: Vec<EndpointSlice> = slices.filter_map(|slice| decode(&ENDPOINT_SLICES, slice)).collect();
+    let slices: Vec<EndpointSlice> = slices.filter_map(|slice| decode(slice)).collect();
     let (Some(service), Some(endpoints)) = (caches.get(&SERVICES, &item.key), caches.get(&ENDPOINTS, &item.key)) else {
         return Some(reconcile(None, &slices, context.seed));
     };
     // An object that cannot be read is not gone: its slices stay.
-    let service: Service = decode(&SERVICES, &service)?;
+    let service: Service = decode(&service)?;
     let has_selector = service.spec.and_then(|spec| spec.selector).is_some_and(|selector| !selector.is_empty());
     if has_selector || endpoints.object.header().label(SKIP) == Some("true") {
         return Some(reconcile(None, &slices, context.seed));
@@ -147,7 +147,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     if context.env.has(InjectedBug::MirrorOnlyOnce) && !slices.is_empty() {
         return None;
     }
-    let endpoints: Endpoints = decode(&ENDPOINTS, &endpoints)?;
+    let endpoints: Endpoints = decode(&endpoints)?;
     let is_lock = endpoints.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(LEADER_LOCK));
     let is_mirrored = !is_lock && endpoints.metadata.deletion_timestamp.is_none();
     Some(reconcile(is_mirrored.then_some(&endpoints), &slices, context.seed))

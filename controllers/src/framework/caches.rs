@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::options::Options;
-use crate::meta::Strings;
+use crate::meta::{Object, Strings};
 use crate::pod_digest::PodDigest;
 
 mod absence;
@@ -513,14 +513,24 @@ impl Caches {
     }
 
     /// One object in its typed form. One that cannot be read is reported and skipped.
-    pub fn typed<T: DeserializeOwned>(&self, resource: &Resource, key: &Key) -> Option<T> {
-        decode(resource, &*self.get(resource, key)?)
+    pub(crate) fn typed<T: Object>(&self, key: &Key) -> Option<T> {
+        self.typed_as(&T::resource(), key)
+    }
+
+    /// Like [`Self::typed`], for a type that does not name its resource.
+    pub(crate) fn typed_as<T: DeserializeOwned>(&self, resource: &Resource, key: &Key) -> Option<T> {
+        decode_as(resource, &*self.get(resource, key)?)
     }
 }
 
 /// The typed form of a cached object. One that cannot be read is reported and skipped.
 /// It has no managed fields; [`Entry::decode`] reads those too.
-pub(crate) fn decode<T: DeserializeOwned>(resource: &Resource, entry: &Entry<Digest>) -> Option<T> {
+pub(crate) fn decode<T: Object>(entry: &Entry<Digest>) -> Option<T> {
+    decode_as(&T::resource(), entry)
+}
+
+/// Like [`decode`], for a type that does not name its resource.
+pub(crate) fn decode_as<T: DeserializeOwned>(resource: &Resource, entry: &Entry<Digest>) -> Option<T> {
     let name = &entry.object.header().name;
     let decoded = client::decode::decode(&entry.object.json_without_managed_fields());
     decoded.inspect_err(|error| tracing::debug!(%resource, %name, %error, "skipping an object")).ok()

@@ -9,10 +9,9 @@ use apimachinery::view::{self, Any, View as _};
 use client::event_recorder::{Event, Severity};
 use client::{Key, Resource};
 use k8s_openapi::api::core::v1::ObjectReference;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::Value;
 
-use crate::meta::{self, at_revision};
+use crate::meta::{self, Object, at_revision};
 
 mod burst;
 mod deletion;
@@ -113,6 +112,11 @@ pub enum Action {
 }
 
 impl Action {
+    /// Creates an object.
+    pub(crate) fn create<T: Object>(object: &T) -> Self {
+        Self::Create { resource: T::resource(), body: merge_diff::json(object) }
+    }
+
     /// A merge patch of an object.
     pub(crate) fn patch(resource: Resource, key: Key, patch: Value) -> Self {
         Self::Patch { resource, key, subresource: "", patch }
@@ -123,14 +127,16 @@ impl Action {
         Self::Patch { resource, key, subresource: "status", patch }
     }
 
-    /// A merge patch that applies only while the object has the revision in `metadata`.
-    pub(crate) fn update(resource: Resource, metadata: &ObjectMeta, patch: Value) -> Self {
-        Self::patch(resource, meta::key(metadata), at_revision(patch, metadata.resource_version.as_deref()))
+    /// A merge patch that applies only while the object is unchanged.
+    pub(crate) fn update<T: Object>(object: &T, patch: Value) -> Self {
+        let metadata = object.meta();
+        Self::patch(T::resource(), meta::key(metadata), at_revision(patch, metadata.resource_version.as_deref()))
     }
 
-    /// A merge patch of `status` that applies only while the object has the revision in `metadata`.
-    pub(crate) fn update_status(resource: Resource, metadata: &ObjectMeta, patch: Value) -> Self {
-        Self::patch_status(resource, meta::key(metadata), at_revision(patch, metadata.resource_version.as_deref()))
+    /// A merge patch of `status` that applies only while the object is unchanged.
+    pub(crate) fn update_status<T: Object>(object: &T, patch: Value) -> Self {
+        let metadata = object.meta();
+        Self::patch_status(T::resource(), meta::key(metadata), at_revision(patch, metadata.resource_version.as_deref()))
     }
 
     /// A merge patch that applies only while the object has the revision that a cache holds.

@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 
 use super::run::{Operation, Run};
 use super::{CLUSTER_ROLE_BINDINGS, MANAGER, Options, retries};
-use crate::framework::caches::resources::{ENDPOINT_SLICES, JOBS, NODES, ROLE_BINDINGS, SECRETS, SERVICE_ACCOUNTS};
+use crate::framework::caches::resources::{JOBS, NODES, ROLE_BINDINGS, SECRETS, SERVICE_ACCOUNTS};
 use crate::framework::caches::{Cached, Caches};
 use crate::framework::plan::{Action, Deletion, Plan, Propagation};
 
@@ -92,7 +92,7 @@ impl<'a> Parts<'a> {
     /// Without the built-in service proxy, the variables that lead Helm straight to a master. Each attempt takes the next one.
     pub(super) fn api_variables(&self, retry: u32) -> Option<[(&'static str, String); 2]> {
         let key = self.caches.is_disabled(Component::ServiceProxy).then(|| Key::new("default", "kubernetes"))?;
-        let slice: EndpointSlice = self.caches.typed(&ENDPOINT_SLICES, &key)?;
+        let slice: EndpointSlice = self.caches.typed(&key)?;
         let host = slice.endpoints.iter().flatten().flat_map(|it| &it.addresses).cycle().nth(retry as usize)?;
         let port = slice.ports?.first()?.port?;
         Some([("KUBERNETES_SERVICE_HOST", host.clone()), ("KUBERNETES_SERVICE_PORT", port.to_string())])

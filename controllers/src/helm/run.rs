@@ -154,7 +154,7 @@ impl Run {
         }
         run.check(caches, &key)?;
         run.add_source()?;
-        let config = caches.typed::<Chart>(&CONFIGS, &key).map_or_default(|config| config.spec);
+        let config = caches.typed_as::<Chart>(&CONFIGS, &key).map_or_default(|config| config.spec);
         run.inputs.update(config.to_string());
         let config: Spec = read_spec("HelmChartConfig", &config)?;
         // `run` is changed while its spec is read.
@@ -192,7 +192,7 @@ impl Run {
     /// With other keys, Helm would run without the login, or its pod would never start.
     fn check_logins(&self, caches: &Caches, key: &Key) -> Result<(), String> {
         let data = |name: &str| {
-            let secret = caches.typed::<Secret>(&SECRETS, &Key::new(key.namespace.clone(), name));
+            let secret = caches.typed::<Secret>(&Key::new(key.namespace.clone(), name));
             secret.map(|secret| secret.data.unwrap_or_default())
         };
         let (auth, registry) = (self.spec.auth_secret.name.as_str(), self.spec.docker_registry_secret.name.as_str());
@@ -303,7 +303,7 @@ impl Run {
             if keys.is_empty() {
                 return Err(format!("spec.valuesSecrets names no key of the Secret {name:?}: set keys"));
             }
-            let secret = match caches.typed::<Secret>(&SECRETS, &Key::new(key.namespace.clone(), name.as_str())) {
+            let secret = match caches.typed::<Secret>(&Key::new(key.namespace.clone(), name.as_str())) {
                 Some(secret) => secret,
                 None if *ignore_updates => continue,
                 None => return Err(missing("valuesSecrets", name, key)),

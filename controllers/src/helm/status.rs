@@ -15,7 +15,7 @@ use crate::framework::Failure;
 use crate::framework::caches::resources::PODS;
 use crate::framework::caches::{Cached, Caches};
 use crate::framework::plan::{Action, Plan, normal, warning};
-use crate::meta::reference;
+use crate::meta::reference_as;
 
 pub(super) const REFUSED: &str = "Refused";
 /// The chart has used up `backOffLimit`.
@@ -134,7 +134,7 @@ pub(super) fn report(plan: &mut Plan, chart: &Chart, parts: &Parts<'_>, state: &
         })
     };
     if !says_the_same(&ready) {
-        let about = reference(&CHARTS.api_version(), "HelmChart", &chart.metadata);
+        let about = chart.about();
         let text = message.as_str();
         plan.events.push(if has_failed { warning(&about, reason, text) } else { normal(&about, reason, text) });
     }
@@ -157,7 +157,7 @@ pub(super) fn report_unused(plan: &mut Plan, config: &Chart, now: Timestamp) {
         plan.wake(CHART_WAIT.saturating_sub(age));
         return;
     }
-    let about = reference(&CONFIGS.api_version(), "HelmChartConfig", &config.metadata);
+    let about = reference_as(&CONFIGS.api_version(), "HelmChartConfig", &config.metadata);
     let message = format!("it has no effect without the HelmChart {}: create that, or delete this", config.key());
     plan.warn(&about, "NoHelmChart", message);
 }

@@ -7,7 +7,6 @@ use client::Key;
 use k8s_openapi::api::core::v1::ConfigMap;
 
 use crate::framework::caches::Caches;
-use crate::framework::caches::resources::CONFIG_MAPS;
 
 const NAMESPACE: &str = "kube-system";
 /// It begins like the name of the Ingresses' proxy, so a change wakes that one's controller.
@@ -27,7 +26,7 @@ pub(crate) fn line(proxy: &Key, response: &str) -> String {
 
 /// Adds the open challenges of a proxy to what it serves.
 pub(super) fn add(caches: &Caches, proxy: &Key, configuration: &mut Configuration) {
-    let open = caches.typed::<ConfigMap>(&CONFIG_MAPS, &key()).and_then(|map| map.data).unwrap_or_default();
+    let open = caches.typed::<ConfigMap>(&key()).and_then(|map| map.data).unwrap_or_default();
     let start = format!("{proxy} ");
     for response in open.values().flat_map(|lines| lines.lines()).filter_map(|line| line.strip_prefix(&start)) {
         configuration.add_challenge(response);

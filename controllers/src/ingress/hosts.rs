@@ -17,7 +17,6 @@ use super::proxy::deletion;
 use crate::framework::caches::resources::HOST_CLAIMS;
 use crate::framework::caches::{Cached, Caches};
 use crate::framework::plan::{Action, Plan, PlannedRequest};
-use crate::meta::at_revision;
 
 /// The claims as they are stored.
 pub(crate) struct Record {
@@ -42,11 +41,9 @@ impl Record {
         let mut requests: Vec<PlannedRequest> = Vec::new();
         for wanted in claims.objects() {
             match wanted.metadata.name.as_ref().and_then(|name| surplus.remove(name)) {
-                None => requests.push(Action::Create { resource: HOST_CLAIMS, body: json!(wanted) }.into()),
-                Some((entry, stored)) if stored.spec != wanted.spec => {
-                    let patch = at_revision(json!({"spec": wanted.spec}), stored.metadata.resource_version.as_deref());
-                    let key = Key::of(&entry.object);
-                    requests.push(Action::patch(HOST_CLAIMS, key, patch).into());
+                None => requests.push(Action::create(&wanted).into()),
+                Some((_, stored)) if stored.spec != wanted.spec => {
+                    requests.push(Action::update(stored, json!({"spec": wanted.spec})).into());
                 }
                 Some(_) => {}
             }
@@ -66,7 +63,7 @@ impl Record {
 
 /// Keeps the condition of one HostClaim, which depends on nothing else.
 pub(super) fn reconcile_status(caches: &Caches, key: &Key, now: Timestamp) -> Option<Plan> {
-    let claim: HostClaim = caches.typed(&HOST_CLAIMS, key)?;
+    let claim: HostClaim = caches.typed(key)?;
     let old = claim.status.as_ref().map_or(&[][..], |status| &status.conditions);
     let mut conditions = old.to_vec();
     condition::set(&mut conditions, ready(&claim, now));

@@ -37,7 +37,7 @@ fn carry_out(caches: &Caches, plan: Plan) {
         match request.action {
             Action::Create { body, .. } => see(caches, body),
             Action::Patch { resource, key, patch, .. } => {
-                let mut object: Value = caches.typed(&resource, &key).unwrap();
+                let mut object: Value = caches.typed_as(&resource, &key).unwrap();
                 object["metadata"]["annotations"] = patch["metadata"]["annotations"].clone();
                 object["metadata"]["resourceVersion"] = "11".into();
                 see(caches, object);

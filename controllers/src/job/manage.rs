@@ -11,7 +11,7 @@ use super::labels::{COMPLETION_INDEX, INDEX_FAILURE_COUNT, INDEX_IGNORED_FAILURE
 use super::pods::{JobPod, replaces_only_failed};
 use super::{backoff, owner};
 use crate::framework::plan::{Burst, PlannedRequest};
-use crate::meta::{Names, size};
+use crate::meta::{self, Names, size};
 use crate::replica_set::ranking::first_to_go;
 
 /// As upstream: more than this at a time starves other Jobs.
@@ -118,7 +118,7 @@ pub(super) fn creations(facts: &Facts<'_>, moves: &Moves<'_>) -> Vec<PlannedRequ
 }
 
 fn pod(facts: &Facts<'_>, index: Option<i32>, names: &mut Names) -> Pod {
-    let job_name = facts.job.metadata.name.as_deref().unwrap_or_default();
+    let job_name = meta::name(facts.job);
     let mut template = facts.spec.template.clone();
     let metadata = template.metadata.get_or_insert_default();
     let finalizers = metadata.finalizers.get_or_insert_default();

@@ -48,7 +48,7 @@ pub(super) fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
             // One that may still be taken in is left to its Job.
             let jobs = context.caches.of(&JOBS).in_namespace(&item.key.namespace);
             let adopts = |entry: &Cached| {
-                let job: Option<Job> = crate::framework::caches::decode(&JOBS, entry);
+                let job: Option<Job> = crate::framework::caches::decode(entry);
                 let selector = job.and_then(|job| label_selector(job.spec?.selector.as_ref()?));
                 selector.is_some_and(|selector| meta::selects(&selector, pod.view.object.header()))
             };

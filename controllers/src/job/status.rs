@@ -10,10 +10,9 @@ use super::facts::Facts;
 use super::outcome::Outcome;
 use super::owner;
 use super::tracking::Tracking;
-use crate::framework::caches::resources::JOBS;
 use crate::framework::plan::merge_diff::between;
 use crate::framework::plan::{Action, Plan, PlannedRequest, normal, warning};
-use crate::meta::{self, size};
+use crate::meta::size;
 
 const COMPLETE: &str = "Complete";
 const FAILED: &str = "Failed";
@@ -39,10 +38,7 @@ pub(super) fn report(plan: &mut Plan, facts: &Facts<'_>, tracking: &Tracking<'_>
     let mut after = counts(facts, tracking);
     let event = conclude(&mut after, facts, tracking, outcome);
     let Some(patch) = between(facts.status, &after) else { return };
-    let metadata = &facts.job.metadata;
-    let key = owner(facts.job).key();
-    let patch = meta::at_revision(json!({ "status": patch }), metadata.resource_version.as_deref());
-    let mut request = PlannedRequest::from(Action::patch_status(JOBS, key, patch));
+    let mut request = PlannedRequest::from(Action::update_status(facts.job, json!({ "status": patch })));
     request.on_success = event;
     plan.request(request);
 }

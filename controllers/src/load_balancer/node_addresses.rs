@@ -60,7 +60,7 @@ fn external_users(caches: &Caches) -> Vec<Service> {
         text.parse::<IpAddr>().is_ok_and(|it| caches.of(&NODES).count_by_term(&format!("{NODE_ADDRESS}{it}")) > 0)
     };
     let entries = caches.of(&SERVICES).by_term(EXTERNAL);
-    let all = entries.iter().filter_map(|entry| decode::<Service>(&SERVICES, entry));
+    let all = entries.iter().filter_map(|entry| decode::<Service>(entry));
     all.filter(|it| it.spec.iter().flat_map(|spec| spec.external_ips.iter().flatten()).any(is_node)).collect()
 }
 

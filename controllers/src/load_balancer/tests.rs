@@ -31,7 +31,7 @@ impl Cluster {
             "apiVersion": "v1", "kind": "Service", "metadata": {"name": name, "namespace": "a"},
             "spec": {"type": "LoadBalancer", "ports": [{"port": 80}]},
         });
-        self.0.typed(&SERVICES, &Key::new("a", name)).unwrap_or(empty)
+        self.0.typed_as(&SERVICES, &Key::new("a", name)).unwrap_or(empty)
     }
 
     fn store(&self, mut service: Value) {

@@ -17,7 +17,7 @@ use kontiki_api::repository::{Backup, STATE, State};
 use kontiki_api::volume_backup::{
     VolumeBackup, VolumeBackupPolicy, VolumeBackupPolicySpec, VolumeBackupSpec, VolumeBackupStatus, annotation::DAMAGE,
 };
-use kube::ResourceExt;
+use kube::ResourceExt as _;
 use serde::Serialize;
 use serde_json::json;
 
@@ -26,11 +26,10 @@ use super::backup_progress::describe;
 use super::backup_settings::BackupSettings;
 use super::{about, backup_damage, json_of, volumes::is_large_and_plain};
 use crate::framework::Context;
-use crate::framework::caches::resources::{
-    NAMESPACES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, VOLUME_BACKUP_POLICIES, VOLUME_BACKUPS,
-};
+use crate::framework::caches::resources::{NAMESPACES, PERSISTENT_VOLUMES, VOLUME_BACKUPS};
 use crate::framework::caches::{Caches, decode, local_volumes::node_of};
 use crate::framework::plan::{Action, Deletion, Plan, PlannedRequest, merge_diff, warning};
+use crate::meta::Object;
 
 pub(super) const FAILED_EVENT: &str = "VolumeBackupFailed";
 /// The label of the objects that no user has created.
@@ -69,13 +68,13 @@ struct Record {
 }
 
 fn backups_of(caches: &Caches, claim: &Key) -> Vec<VolumeBackup> {
-    caches.of(&VOLUME_BACKUPS).by_term(&claim.to_string()).iter().filter_map(|it| decode(&VOLUME_BACKUPS, it)).collect()
+    caches.of(&VOLUME_BACKUPS).by_term(&claim.to_string()).iter().filter_map(|it| decode(it)).collect()
 }
 
 /// The oldest batch of VolumeBackups that ask for a new backup of the claim, and its name.
 pub(super) fn next_requests(caches: &Caches, claim: &Key) -> Option<(String, Vec<VolumeBackup>)> {
     let mut requests: Vec<VolumeBackup> =
-        caches.requests_for_backups(claim).iter().filter_map(|it| decode(&VOLUME_BACKUPS, it)).collect();
+        caches.requests_for_backups(claim).iter().filter_map(|it| decode(it)).collect();
     let batch = requests.iter().filter_map(batch_of).min()?.to_owned();
     requests.retain(|request| batch_of(request) == Some(&batch));
     Some((batch, requests))
@@ -117,7 +116,7 @@ fn tend_requests(
             let mut after = request.status.clone().unwrap_or_default();
             condition::set(&mut after.conditions, Condition::ready(PENDING.0, PENDING.1, PENDING.2, context.now));
             after.batch = Some(batch.clone());
-            patch_status(VOLUME_BACKUPS, *request, &request.status, &Some(after))
+            patch_status(*request, &request.status, &Some(after))
         };
         return requests.iter().filter_map(join).collect();
     }
@@ -133,7 +132,7 @@ fn tend_requests(
 
 /// What the node does for the backup that is under way.
 fn activity_of(caches: &Caches, claim: &Key) -> Option<String> {
-    Some(describe(&caches.typed::<VolumeBackupPolicy>(&VOLUME_BACKUP_POLICIES, claim)?.status?.progress?))
+    Some(describe(&caches.typed::<VolumeBackupPolicy>(claim)?.status?.progress?))
 }
 
 pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Plan {
@@ -142,7 +141,7 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Plan {
     if namespace.is_some_and(|namespace| namespace.object.header().deleting) {
         return plan;
     }
-    let claim = caches.typed::<Claim>(&PERSISTENT_VOLUME_CLAIMS, key);
+    let claim = caches.typed::<Claim>(key);
     let record = claim.as_ref().ok_or(NO_CLAIM).and_then(|claim| record_of(context, claim));
     let settings = claim.map(|claim| BackupSettings::of(caches, claim));
     if let Some(settings) =
@@ -169,7 +168,7 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Plan {
             }
             Some(backup) => set_saved(object, backup, claim_uid.clone(), context.now),
             None if is_of_claim && !listed.is_empty() => {
-                Some(Deletion::new(VOLUME_BACKUPS, &object.metadata, "its volume no longer lists the backup").into())
+                Some(Deletion::of(object, "its volume no longer lists the backup").into())
             }
             None if ready_of(object).is_none() => set_ready(object, NOT_LISTED, context.now),
             None => None,
@@ -181,7 +180,7 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Plan {
     for Backup { id, .. } in missing {
         let name = format!("{}-{id}", format!("{:.PREFIX_BYTES_MAX$}", key.name).trim_end_matches(['.', '-']));
         let spec = build!(VolumeBackupSpec { claim_name: key.name.to_string(), id: Some(id.clone()) });
-        planned.push(create(VOLUME_BACKUPS, key, VolumeBackup::new(&name, spec)));
+        planned.push(create(key, VolumeBackup::new(&name, spec)));
     }
     plan.together(planned);
     plan
@@ -191,7 +190,7 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Plan {
 fn record_of(context: &Context<'_>, claim: &Claim) -> Result<Record, Readiness<'static>> {
     let caches = context.caches;
     let name = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()).ok_or(NO_VOLUME)?;
-    let volume = caches.typed::<PersistentVolume>(&PERSISTENT_VOLUMES, &Key::new("", name)).ok_or(NO_VOLUME)?;
+    let volume = caches.typed::<PersistentVolume>(&Key::new("", name)).ok_or(NO_VOLUME)?;
     let spec = volume.spec.as_ref().ok_or(NO_VOLUME)?;
     spec.claim_ref.as_ref().filter(|reference| reference.uid == claim.uid()).ok_or(NO_VOLUME)?;
     spec.csi.as_ref().filter(|csi| csi.driver == DRIVER).ok_or(NOT_LOCAL)?;
@@ -213,13 +212,13 @@ fn tend_policy(
     let is_scheduled = every.is_some_and(|every| every != "off");
     let is_needed = is_scheduled
         || record.as_ref().is_ok_and(|record| has_requests || record.is_suspected || record.state != State::default());
-    let Some(policy) = context.caches.typed::<VolumeBackupPolicy>(&VOLUME_BACKUP_POLICIES, key) else {
+    let Some(policy) = context.caches.typed::<VolumeBackupPolicy>(key) else {
         let empty = VolumeBackupPolicy::new(&key.name, VolumeBackupPolicySpec::default());
-        return is_needed.then(|| create(VOLUME_BACKUP_POLICIES, key, empty));
+        return is_needed.then(|| create(key, empty));
     };
     let is_automatic = policy.labels().get(MANAGED_BY.0).is_some_and(|value| value == MANAGED_BY.1);
     if !is_needed && is_automatic && policy.spec == VolumeBackupPolicySpec::default() {
-        return Some(Deletion::new(VOLUME_BACKUP_POLICIES, &policy.metadata, "it is empty and unused").into());
+        return Some(Deletion::of(&policy, "it is empty and unused").into());
     }
     let newest = record.as_ref().ok().and_then(|record| record.state.backups.last());
     let (status, reason, message) = match record {
@@ -245,7 +244,7 @@ fn tend_policy(
     });
     (after.every, after.last_backup_time) =
         (every.map(str::to_owned), newest.map(|backup| Time::in_seconds(backup.time)));
-    let request = patch_status(VOLUME_BACKUP_POLICIES, &policy, &policy.status, &Some(after))?;
+    let request = patch_status(&policy, &policy.status, &Some(after))?;
     Some(PlannedRequest { on_success: event, ..request })
 }
 
@@ -267,7 +266,7 @@ pub(super) fn set_ready(
 ) -> Option<PlannedRequest> {
     let mut after = object.status.clone().unwrap_or_default();
     condition::set(&mut after.conditions, Condition::ready(status, reason, message, now));
-    patch_status(VOLUME_BACKUPS, object, &object.status, &Some(after))
+    patch_status(object, &object.status, &Some(after))
 }
 
 pub(super) fn set_saved(
@@ -279,26 +278,16 @@ pub(super) fn set_saved(
     let mut conditions = object.status.clone().unwrap_or_default().conditions;
     condition::set(&mut conditions, Condition::ready(Status::True, "Saved", "the repository has the backup", now));
     let (id, time) = (Some(backup.id.clone()), Some(Time::in_seconds(backup.time)));
-    patch_status(
-        VOLUME_BACKUPS,
-        object,
-        &object.status,
-        &Some(build!(VolumeBackupStatus { conditions, id, time, claim_uid })),
-    )
+    patch_status(object, &object.status, &Some(build!(VolumeBackupStatus { conditions, id, time, claim_uid })))
 }
 
-pub(super) fn patch_status<S: Serialize>(
-    resource: client::Resource,
-    object: &impl ResourceExt,
-    before: &S,
-    after: &S,
-) -> Option<PlannedRequest> {
+pub(super) fn patch_status<S: Serialize>(object: &impl Object, before: &S, after: &S) -> Option<PlannedRequest> {
     let patch = json!({"status": merge_diff::between(before, after)?});
-    Some(Action::update_status(resource, object.meta(), patch).into())
+    Some(Action::update_status(object, patch).into())
 }
 
-fn create(resource: client::Resource, claim: &Key, mut object: impl ResourceExt + Serialize) -> PlannedRequest {
+fn create(claim: &Key, mut object: impl Object) -> PlannedRequest {
     object.meta_mut().namespace = Some(claim.namespace.to_string());
     object.labels_mut().insert(MANAGED_BY.0.to_owned(), MANAGED_BY.1.to_owned());
-    Action::Create { resource, body: json!(object) }.into()
+    Action::create(&object).into()
 }

@@ -68,7 +68,7 @@ impl NodePlan<'_> {
     pub(super) fn follow_backup(&mut self, claim: &Key, task: &str, schedule: Option<Schedule>) -> Progress {
         let now = self.now;
         let overdue_in = |every: Duration, since| (2 * every).max(OVERDUE_AFTER).saturating_sub(age(now, since));
-        let (left, why, verdict) = match self.caches.typed::<VolumeBackupPolicy>(&VOLUME_BACKUP_POLICIES, claim) {
+        let (left, why, verdict) = match self.caches.typed::<VolumeBackupPolicy>(claim) {
             None => {
                 let why = format!(": node {} is still at it, or at others; lengthen {EVERY}", self.name);
                 (schedule.and_then(|it| Some(overdue_in(it.every, it.ended?))), why, Progress::Unknown)
@@ -131,7 +131,7 @@ impl NodePlan<'_> {
 
     /// Removes the progress of a backup that has ended.
     pub(super) fn forget_progress(&mut self, claim: &Key) {
-        let policy = self.caches.typed::<VolumeBackupPolicy>(&VOLUME_BACKUP_POLICIES, claim);
+        let policy = self.caches.typed::<VolumeBackupPolicy>(claim);
         if policy.and_then(|policy| policy.status?.progress).is_some() {
             self.write_progress(claim, None);
         }

@@ -16,7 +16,6 @@ use serde::Deserialize as _;
 use serde_json::Value;
 
 use crate::framework::caches::Caches;
-use crate::framework::caches::resources::{STORAGE_CLASSES, VOLUME_BACKUP_POLICIES};
 
 const EVERY_DEFAULT: &str = "1d";
 const PAUSE_DEFAULT: u32 = 30;
@@ -45,9 +44,9 @@ pub(super) enum Cause {
 impl BackupSettings {
     pub(super) fn of(caches: &Caches, claim: Claim) -> Self {
         let key = Key::new(claim.namespace().unwrap_or_default(), claim.name_any());
-        let policy = caches.typed::<VolumeBackupPolicy>(&VOLUME_BACKUP_POLICIES, &key).unwrap_or_default().spec;
+        let policy = caches.typed::<VolumeBackupPolicy>(&key).unwrap_or_default().spec;
         let class = client::storage::class_of_claim(&claim);
-        let class = caches.typed(&STORAGE_CLASSES, &Key::new("", class)).unwrap_or_default();
+        let class = caches.typed(&Key::new("", class)).unwrap_or_default();
         Self { policy, claim, class, has_location: caches.options().has_backup_location }
     }
 

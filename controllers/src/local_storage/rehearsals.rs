@@ -66,7 +66,7 @@ impl NodePlan<'_> {
     /// Gives the node its trials. They are few and an administrator's, so they wait for no namespace's turn.
     pub(super) fn rehearse(&mut self) {
         for entry in self.caches.of(&BACKUP_REHEARSALS).list() {
-            let run = decode::<BackupRehearsal>(&BACKUP_REHEARSALS, &entry).and_then(|it| it.status?.run);
+            let run = decode::<BackupRehearsal>(&entry).and_then(|it| it.status?.run);
             let run = run.unwrap_or_default();
             for trial in run.running.iter().filter(|trial| trial.node == self.name) {
                 let task = task_for(&entry.object.header().uid, &run, trial);
@@ -78,7 +78,7 @@ impl NodePlan<'_> {
 
 pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Plan {
     let (caches, now, mut plan) = (context.caches, context.now, Plan::default());
-    let Some(object) = caches.typed::<BackupRehearsal>(&BACKUP_REHEARSALS, key) else { return plan };
+    let Some(object) = caches.typed::<BackupRehearsal>(key) else { return plan };
     let (mut status, generation) = (object.status.clone().unwrap_or_default(), object.metadata.generation.unwrap_or(0));
     let new = build!(Run { generation, start_time: Time::in_seconds(now) });
     let mut run = status.run.take().filter(|run| run.generation == generation).unwrap_or_else(|| new.clone());
@@ -102,7 +102,7 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Plan {
         plan.wake(LOOK_PERIOD);
     }
     pass.summarise(&mut status, scope, now);
-    plan.together(patch_status(BACKUP_REHEARSALS, &object, &object.status, &Some(status)));
+    plan.together(patch_status(&object, &object.status, &Some(status)));
     plan
 }
 

@@ -79,7 +79,7 @@ fn unfinished(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
 /// The handles of the data that restores are giving to their second volumes. Between the two writes, no volume has them.
 pub(super) fn handles_in_exchange(caches: &Caches) -> Vec<String> {
     let all = caches.of(&VOLUME_RESTORES).list();
-    let statuses = all.iter().filter_map(|entry| decode::<VolumeRestore>(&VOLUME_RESTORES, entry)?.status);
+    let statuses = all.iter().filter_map(|entry| decode::<VolumeRestore>(entry)?.status);
     let exchanging = statuses.filter(|status| status.step == Some(Step::Exchanging));
     exchanging.flat_map(|status| status.volumes).map(|record| record.former_handle).collect()
 }
@@ -113,7 +113,7 @@ struct Restore<'a> {
 fn reconcile(context: &Context<'_>, item: &Item) -> Plan {
     let (caches, now, mut plan) = (context.caches, context.now, Plan::default());
     let json = get(caches, &VOLUME_RESTORES, "", &item.key.name).unwrap_or_default();
-    let Some(object) = caches.typed::<VolumeRestore>(&VOLUME_RESTORES, &item.key) else { return plan };
+    let Some(object) = caches.typed::<VolumeRestore>(&item.key) else { return plan };
     if object.metadata.resource_version.as_deref() != Some(view::metadata(&json).resource_version()) {
         plan.wake(Duration::ZERO);
         return plan;

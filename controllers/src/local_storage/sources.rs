@@ -20,9 +20,7 @@ use super::volumes::{form_of, is_provisioned};
 use super::{annotation, bytes, is_block, json_of, size};
 use crate::framework::caches::Caches;
 use crate::framework::caches::local_volumes::{SNAPSHOT_NODE, node_of};
-use crate::framework::caches::resources::{
-    NAMESPACES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, VOLUME_BACKUPS, VOLUME_RESTORES, VOLUME_SNAPSHOTS,
-};
+use crate::framework::caches::resources::{NAMESPACES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, VOLUME_SNAPSHOTS};
 use crate::shared::storage_objects::{capacity, claim_of, get, handle, handle_for, is_deleting, requested};
 
 pub(super) const RESTORE_KIND: &str = "VolumeRestore";
@@ -63,7 +61,7 @@ pub(super) fn of(caches: &Caches, claim: &Value, kind: &str) -> Result<Option<Fi
         ("", "PersistentVolumeClaim") => of_claim(caches, namespace, name)?,
         ("snapshot.storage.k8s.io", "VolumeSnapshot") => of_snapshot(caches, namespace, name)?,
         (GROUP, "VolumeBackup") => {
-            let backup = caches.typed::<VolumeBackup>(&VOLUME_BACKUPS, &Key::new(namespace, name));
+            let backup = caches.typed::<VolumeBackup>(&Key::new(namespace, name));
             let backup =
                 backup.ok_or_else(|| format!("there is no VolumeBackup {name}: see `kubectl get volumebackups`"))?;
             let id = backup.id().ok_or_else(|| format!("the VolumeBackup {name} is not saved yet: see its status"))?;
@@ -112,7 +110,7 @@ fn of_restore(caches: &Caches, name: &str, claim: &Value, mut to: NewVolume) -> 
         let is_for_namespace = uid.is_some() && it.status.as_ref().is_some_and(|status| status.namespace_uid == uid);
         it.spec.mode == Mode::Fill && is_for_namespace && !it.has_ended() && it.metadata.deletion_timestamp.is_none()
     };
-    let spec = caches.typed(&VOLUME_RESTORES, &Key::new("", name)).filter(serves).unwrap_or_default().spec;
+    let spec = caches.typed(&Key::new("", name)).filter(serves).unwrap_or_default().spec;
     let asked = spec.claims.into_iter().find(|asked| asked.name == own).ok_or_else(|| {
         format!("no unfinished VolumeRestore {name} with the mode Fill names this claim: ask an administrator for one")
     })?;

@@ -16,7 +16,6 @@ use crate::acme::ledger::{new_certificate, time};
 use crate::framework::caches::resources::{ACME_CERTIFICATES, CONFIG_MAPS, NAMESPACES};
 use crate::framework::caches::{Cached, Caches, decode};
 use crate::framework::plan::{Action, Deletion, PlannedRequest};
-use crate::meta::at_revision;
 
 const FORMAT: u32 = 8;
 const PREFIX: &str = "kontiki-acme-";
@@ -136,7 +135,7 @@ fn config_maps(caches: &Caches) -> impl Iterator<Item = (String, Cached)> {
 }
 
 fn read(entry: &Cached) -> Option<File> {
-    let text = decode::<ConfigMap>(&CONFIG_MAPS, entry)?.data?.remove(FILE)?;
+    let text = decode::<ConfigMap>(entry)?.data?.remove(FILE)?;
     serde_json::from_str::<File>(&text).ok().filter(|file| file.format == FORMAT)
 }
 
@@ -149,11 +148,9 @@ fn copy_status(
 ) -> Option<PlannedRequest> {
     let key = Key::new(namespace, secret);
     let Some(entry) = caches.get(&ACME_CERTIFICATES, &key) else {
-        let body = json!(new_certificate(namespace, secret));
-        return Some(Action::Create { resource: ACME_CERTIFICATES, body }.into());
+        return Some(Action::create(&new_certificate(namespace, secret)).into());
     };
 
-    let stored = decode::<AcmeCertificate>(&ACME_CERTIFICATES, &entry).filter(|stored| stored.status.is_none())?;
-    let patch = at_revision(json!({"status": status}), stored.metadata.resource_version.as_deref());
-    Some(Action::patch_status(ACME_CERTIFICATES, key, patch).into())
+    let stored = decode::<AcmeCertificate>(&entry).filter(|stored| stored.status.is_none())?;
+    Some(Action::update_status(&stored, json!({"status": status})).into())
 }

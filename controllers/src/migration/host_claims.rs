@@ -20,7 +20,7 @@ const ENTRY: &str = "hosts";
 
 pub(super) fn remaining(caches: &Caches) -> Remaining {
     // While the ConfigMap exists, it is the record. HostClaims beside it are those of an interrupted migration.
-    let config_map = caches.typed::<ConfigMap>(&CONFIG_MAPS, &Key::new(SYSTEM, CONFIG_MAP));
+    let config_map = caches.typed::<ConfigMap>(&Key::new(SYSTEM, CONFIG_MAP));
     if let Some(config_map) = config_map.filter(|it| it.metadata.deletion_timestamp.is_none()) {
         let text = config_map.data.unwrap_or_default().remove(ENTRY).unwrap_or_default();
         let deletion = Deletion::new(CONFIG_MAPS, &config_map.metadata, "its claims have become HostClaims");

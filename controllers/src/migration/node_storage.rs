@@ -14,7 +14,6 @@ use super::{Remaining, SYSTEM};
 use crate::framework::caches::resources::{NODE_STORAGES, NODES, SECRETS};
 use crate::framework::caches::{Caches, decode, mentions};
 use crate::framework::plan::{Action, Deletion, PlannedRequest};
-use crate::meta::at_revision;
 
 const REPORT: &str = "local.kontiki.io/report";
 const DELETIONS: &str = "local.kontiki.io/delete";
@@ -38,7 +37,7 @@ pub(super) fn remaining(caches: &Caches) -> Remaining {
         if !annotations.iter().any(|name| mentions(&entry, name)) {
             continue;
         }
-        let Some(node) = decode::<Node>(&NODES, &entry) else { continue };
+        let Some(node) = decode::<Node>(&entry) else { continue };
 
         remaining.copies.extend(copy_report(caches, &node));
         if annotations.iter().any(|name| node.annotations().contains_key(*name)) {
@@ -63,11 +62,10 @@ fn copy_report(caches: &Caches, node: &Node) -> Option<PlannedRequest> {
     let Some(entry) = caches.get(&NODE_STORAGES, &key) else {
         let mut storage = NodeStorage::new(&key.name, NodeStorageSpec::default());
         storage.metadata.owner_references = node.owner_ref(&()).map(|owner| vec![owner]);
-        return Some(Action::Create { resource: NODE_STORAGES, body: json!(storage) }.into());
+        return Some(Action::create(&storage).into());
     };
 
-    let storage = decode::<NodeStorage>(&NODE_STORAGES, &entry).filter(|storage| storage.status.is_none())?;
+    let storage = decode::<NodeStorage>(&entry).filter(|storage| storage.status.is_none())?;
     let status = NodeStorageStatus { takes_tasks: report.takes_tasks, ..report.status };
-    let patch = at_revision(json!({"status": status}), storage.metadata.resource_version.as_deref());
-    Some(Action::patch_status(NODE_STORAGES, key, patch).into())
+    Some(Action::update_status(&storage, json!({"status": status})).into())
 }

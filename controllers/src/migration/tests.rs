@@ -12,7 +12,7 @@ use crate::framework::plan::Action;
 use crate::testing::{caches, see};
 
 fn get(caches: &Caches, resource: &Resource, namespace: &str, name: &str) -> Value {
-    caches.typed(resource, &Key::new(namespace, name)).unwrap_or_default()
+    caches.typed_as(resource, &Key::new(namespace, name)).unwrap_or_default()
 }
 
 /// Makes the next write of a migration, as a leader that then dies. Returns whether there was one.
@@ -22,7 +22,7 @@ fn write_once(caches: &Caches, migration: &Migration) -> bool {
         None => return false,
         Some(Action::Create { body, .. }) => see(caches, body),
         Some(Action::Patch { resource, key, patch, .. }) => {
-            let mut object: Value = caches.typed(&resource, &key).unwrap();
+            let mut object: Value = caches.typed_as(&resource, &key).unwrap();
             match ["spec", "status"].into_iter().find(|field| !patch[field].is_null()) {
                 Some(field) => object[field] = patch[field].clone(),
                 None => {
@@ -56,7 +56,7 @@ fn config_map(name: &str, data: &Value) -> Value {
 
 /// The claimants of a host, as `NAMESPACE:ROLE`.
 fn claimants(caches: &Caches, host: &str) -> String {
-    let claim: HostClaim = caches.typed(&HOST_CLAIMS, &Key::new("", host)).unwrap_or_default();
+    let claim: HostClaim = caches.typed(&Key::new("", host)).unwrap_or_default();
     Vec::from_iter(claim.spec.claimants.iter().map(|it| format!("{}:{:?}", it.namespace, it.role))).join(" ")
 }
 

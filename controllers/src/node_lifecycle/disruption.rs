@@ -18,8 +18,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Taint};
 use serde_json::json;
 
-use super::{patch, taints};
-use crate::framework::plan::{Plan, PlannedRequest};
+use super::taints;
+use crate::framework::plan::{Action, Plan, PlannedRequest};
 use crate::node_health::{awaits_eviction, evicting, readiness, ready_condition};
 
 /// `--node-eviction-rate` of kube-controller-manager, as an interval.
@@ -165,7 +165,7 @@ fn zone(node: &Node) -> [&str; 2] {
 }
 
 fn set_taints(node: &Node, taints: &[Taint]) -> PlannedRequest {
-    patch(node, json!({"spec": {"taints": taints}}), "").into()
+    Action::update(node, json!({"spec": {"taints": taints}})).into()
 }
 
 #[cfg(test)]

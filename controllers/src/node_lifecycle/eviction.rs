@@ -57,7 +57,7 @@ pub(super) fn plan(plan: &mut Plan, view: &View<'_>, liveness: &NodeLiveness, mo
         let only_unready = |pod: &Pod| json!({"conditions": to_json(&conditions(pod).collect::<Vec<_>>())});
         if let Some(status) = status.or_else(|| unready.as_ref().map(only_unready)) {
             let request = PlannedRequest::from(patch_status(pod, &status));
-            let about = meta::reference("v1", "Pod", &pod.metadata);
+            let about = meta::reference(pod);
             let request = if unready.is_some() {
                 request.say(warning(&about, "NodeNotReady", "Node is not ready"))
             } else {
@@ -79,7 +79,7 @@ fn is_marked(pod: &Pod) -> bool {
 }
 
 fn evict(pod: &Pod) -> PlannedRequest {
-    let about = meta::reference("v1", "Pod", &pod.metadata);
+    let about = meta::reference(pod);
     let message = format!("Marking for deletion Pod {}", meta::key(&pod.metadata));
     PlannedRequest::from(delete_gracefully(pod, "its node has a NoExecute taint")).say(normal(
         &about,

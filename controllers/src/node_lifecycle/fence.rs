@@ -40,7 +40,7 @@ pub(super) struct View<'a> {
 pub(super) fn plan(plan: &mut Plan, view: &View<'_>) {
     let wait = enforced_after(view.lease);
     for pod in view.pods.iter().filter(|pod| wants_fence(pod) && (wait.is_none() || !is_fenced(pod))) {
-        plan.warn(&meta::reference("v1", "Pod", &pod.metadata), "FenceNotArmed", NOT_ARMED);
+        plan.warn(&meta::reference(pod), "FenceNotArmed", NOT_ARMED);
     }
     let fenced = view.pods.iter().filter(|pod| is_fenced(pod) && !forced_deletion::is_removed(pod));
     let (marked, mut others): (Vec<&Pod>, Vec<&Pod>) =
@@ -52,7 +52,7 @@ pub(super) fn plan(plan: &mut Plan, view: &View<'_>) {
         plan.request(confirm(view.lease));
         let fail = |pod: &&Pod| forced_deletion::fail(pod, disrupted(pod, "DeletionByFence", MESSAGE, view.now));
         plan.together(marked.iter().filter_map(fail).map(Into::into));
-        let say = |pod: &Pod| normal(&meta::reference("v1", "Pod", &pod.metadata), "Fenced", MESSAGE);
+        let say = |pod: &Pod| normal(&meta::reference(pod), "Fenced", MESSAGE);
         plan.together(marked.iter().map(|pod| PlannedRequest::from(delete_now(pod, &evidence)).say(say(pod))));
     }
     if others.is_empty() {

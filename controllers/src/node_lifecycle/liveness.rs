@@ -151,7 +151,7 @@ pub(super) fn last_heard(context: &Context<'_>, node: &Cached) -> Instant {
 }
 
 fn renewed(lease: &Cached) -> bool {
-    let lease: Option<Lease> = decode(&LEASES, lease);
+    let lease: Option<Lease> = decode(lease);
     lease.and_then(|lease| lease.spec?.renew_time).is_some()
 }
 

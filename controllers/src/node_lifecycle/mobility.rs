@@ -8,11 +8,9 @@ use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::{NodeSelector, PersistentVolume, PersistentVolumeClaim, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use crate::framework::caches::resources::{
-    DEPLOYMENTS, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, REPLICA_SETS,
-};
+use crate::framework::caches::Caches;
+use crate::framework::caches::resources::NODES;
 use crate::framework::caches::storage::claims_of;
-use crate::framework::caches::{Caches, decode};
 use crate::stateful_set::POD_NAME;
 
 /// What would follow a pod's eviction.
@@ -28,11 +26,8 @@ pub(super) enum Mobility {
 
 pub(super) fn of(caches: &Caches, pod: &Pod) -> Mobility {
     let Some(spec) = pod.spec.as_ref().filter(|_| has_controller(pod)) else { return Mobility::Tied };
-    let claims: Vec<PersistentVolumeClaim> = claims_of(pod)
-        .filter_map(|key| decode(&PERSISTENT_VOLUME_CLAIMS, &*caches.get(&PERSISTENT_VOLUME_CLAIMS, &key)?))
-        .collect();
-    let replica_set: Option<ReplicaSet> = controller(&pod.metadata, "ReplicaSet")
-        .and_then(|key| decode(&REPLICA_SETS, &*caches.get(&REPLICA_SETS, &key)?));
+    let claims: Vec<PersistentVolumeClaim> = claims_of(pod).filter_map(|key| caches.typed(&key)).collect();
+    let replica_set: Option<ReplicaSet> = controller(&pod.metadata, "ReplicaSet").and_then(|key| caches.typed(&key));
 
     // The claims of ephemeral volumes end with the pod, and its replacement gets new ones.
     let lasting = claims.iter().filter(|claim| controller(&claim.metadata, "Pod").is_none());
@@ -71,8 +66,7 @@ fn names_a_node(set: &ReplicaSet) -> bool {
 }
 
 fn strategy(caches: &Caches, set: &ReplicaSet) -> Option<String> {
-    let entry = caches.get(&DEPLOYMENTS, &controller(&set.metadata, "Deployment")?)?;
-    decode::<Deployment>(&DEPLOYMENTS, &entry)?.spec.strategy?.type_
+    caches.typed::<Deployment>(&controller(&set.metadata, "Deployment")?)?.spec.strategy?.type_
 }
 
 fn is_for_one_pod(claim: &PersistentVolumeClaim) -> bool {
@@ -83,8 +77,7 @@ fn is_for_one_pod(claim: &PersistentVolumeClaim) -> bool {
 /// The nodes that can reach the claim's volume, unless all can.
 fn node_affinity(caches: &Caches, claim: &PersistentVolumeClaim) -> Option<NodeSelector> {
     let name = claim.spec.as_ref()?.volume_name.as_deref()?;
-    let entry = caches.named(&PERSISTENT_VOLUMES, name)?;
-    decode::<PersistentVolume>(&PERSISTENT_VOLUMES, &entry)?.spec?.node_affinity?.required
+    caches.typed::<PersistentVolume>(&Key::new("", name))?.spec?.node_affinity?.required
 }
 
 /// Only the pod's and its volumes' choice of nodes counts. A lack of room does not, since an autoscaler may provide it.

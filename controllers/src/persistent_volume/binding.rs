@@ -30,7 +30,7 @@ pub(super) struct ClaimView {
 
 impl ClaimView {
     pub(super) fn reference(&self) -> ObjectReference {
-        meta::reference("v1", "PersistentVolumeClaim", &self.object.metadata)
+        meta::reference(&self.object)
     }
 }
 
@@ -46,11 +46,11 @@ impl VolumeView {
     }
 
     pub(super) fn named(context: &Context<'_>, name: &str) -> Option<Self> {
-        context.caches.typed(&PERSISTENT_VOLUMES, &Key::new("", name)).map(Self::new)
+        context.caches.typed(&Key::new("", name)).map(Self::new)
     }
 
     pub(super) fn reference(&self) -> ObjectReference {
-        meta::reference("v1", "PersistentVolume", &self.object.metadata)
+        meta::reference(&self.object)
     }
 
     pub(super) fn annotation(&self, key: &str) -> Option<&str> {
@@ -65,7 +65,7 @@ impl VolumeView {
 /// The volume that is reserved for the claim and suits it. One that has the claim's uid is preferred to one with only its name.
 pub(super) fn reserved_for(context: &Context<'_>, claim: &Claim) -> Option<VolumeView> {
     let entries = context.caches.volumes_claimed_by(&claim.key);
-    let volumes = entries.iter().filter_map(|entry| decode(&PERSISTENT_VOLUMES, entry)).map(VolumeView::new);
+    let volumes = entries.iter().filter_map(|entry| decode(entry)).map(VolumeView::new);
     let suitable = volumes.filter(|volume| volume.facts.is_for(claim) && volume.facts.mismatch(claim).is_none());
     suitable.min_by_key(|volume| (!volume.has_claim_uid(), volume.facts.offer.rank()))
 }

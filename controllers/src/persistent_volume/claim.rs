@@ -13,7 +13,7 @@ use serde_json::json;
 use super::binding::{ClaimView, VolumeView, bind, reserved_for};
 use super::{IN_TREE, patch_claim, patch_volume, recycler, storage_class, waits_for_consumer};
 use crate::framework::Context;
-use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES};
+use crate::framework::caches::resources::{PERSISTENT_VOLUMES, STORAGE_CLASSES};
 use crate::framework::caches::storage::volume_of;
 use crate::framework::caches::{Digest, decode};
 use crate::framework::plan::{Action, Plan, PlannedRequest, Precondition, normal, warning};
@@ -29,7 +29,7 @@ const RECHECK: Duration = Duration::from_secs(1);
 const NAMES_MAX: usize = 10;
 
 pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Option<Plan> {
-    let object: PersistentVolumeClaim = context.caches.typed(&PERSISTENT_VOLUME_CLAIMS, key)?;
+    let object: PersistentVolumeClaim = context.caches.typed(key)?;
     let claim = ClaimView { facts: Claim::new(&object), object };
     Some(match (claim.facts.bind_completed, claim.facts.volume.is_empty()) {
         (true, _) => keep_bound(context, &claim),
@@ -182,7 +182,7 @@ fn other_classes(context: &Context<'_>) -> String {
 /// The newest class that is marked as the default, as the admission plugin chooses it.
 fn default_class(context: &Context<'_>) -> Option<String> {
     let entries = context.caches.of(&STORAGE_CLASSES).list();
-    let classes = entries.iter().filter_map(|entry| decode::<StorageClass>(&STORAGE_CLASSES, entry));
+    let classes = entries.iter().filter_map(|entry| decode::<StorageClass>(entry));
     let marked = classes.filter(|class| is_default_storage_class(|key| annotation(&class.metadata, key)));
     default_among(marked.filter_map(|class| Some((class.metadata.creation_timestamp, class.metadata.name?))))
 }

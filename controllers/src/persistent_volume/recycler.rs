@@ -36,7 +36,7 @@ pub(super) fn pod_of(context: &Context<'_>, volume: &VolumeView) -> Option<Cache
 /// Deletes a recycler that has done its work, or whose volume somebody has changed meanwhile; `None` if there is no such pod.
 pub(super) fn stop_if_outdated(context: &Context<'_>, volume: &VolumeView) -> Option<Plan> {
     let entry = pod_of(context, volume)?;
-    let pod: Pod = decode(&PODS, &entry)?;
+    let pod: Pod = decode(&entry)?;
     let claim = volume.facts.claim.as_ref().map(|claim| claim.uid.as_str());
     if policy(volume) == "Recycle" && client::storage::annotation(&pod.metadata, CLAIM) == claim {
         return None;
@@ -93,7 +93,7 @@ fn pod_for(volume: &VolumeView) -> Option<Value> {
         |terms| json!({"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}}),
     );
     let mount = json!({"name": "volume", "mountPath": "/scrub"});
-    let owner = controller_reference("v1", "PersistentVolume", &volume.object.metadata);
+    let owner = controller_reference(&volume.object);
     let (key, claim) = (pod_key(volume), &volume.facts.claim.as_ref()?.uid);
     Some(json!({
         "apiVersion": "v1", "kind": "Pod",

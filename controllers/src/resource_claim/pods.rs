@@ -31,7 +31,7 @@ const LOOK_AGAIN: Duration = Duration::from_secs(10);
 pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Option<Plan> {
     let caches = context.caches;
     let entry = caches.get(&PODS, key).filter(|pod| !pod.object.header().deleting && !is_done(pod))?;
-    let (pod, uid) = (decode::<Pod>(&PODS, &entry)?, &*entry.object.header().uid);
+    let (pod, uid) = (decode::<Pod>(&entry)?, &*entry.object.header().uid);
     let spec = pod.spec.as_ref()?;
     let is_placed = spec.node_name.as_deref().is_some_and(|node| !node.is_empty());
     let known = pod.status.as_ref().and_then(|status| status.resource_claim_statuses.clone()).unwrap_or_default();
@@ -55,7 +55,7 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Option<Plan> {
         };
         let complaint = |what: &str| {
             let message = format!("PodResourceClaim {}: {what}", wanted.name);
-            warning(&reference("v1", "Pod", &pod.metadata), "FailedResourceClaimCreation", message)
+            warning(&reference(&pod), "FailedResourceClaimCreation", message)
         };
         let known = existing.get(&wanted.name).map(|name| Ok((name.clone(), None)));
         match known.unwrap_or_else(|| generate(caches, (key, uid), &wanted.name, template)) {
@@ -88,8 +88,7 @@ fn generated(caches: &Caches, pod: &Key, uid: &str) -> BTreeMap<String, String> 
     claims.retain(|claim| {
         *claim.object.header().namespace == *pod.namespace && controller_uid(&claim.object) == Some(uid)
     });
-    let metadata =
-        claims.iter().rev().filter_map(|claim| Some(decode::<ResourceClaim>(&RESOURCE_CLAIMS, claim)?.metadata));
+    let metadata = claims.iter().rev().filter_map(|claim| Some(decode::<ResourceClaim>(claim)?.metadata));
     metadata.filter_map(|it| Some((it.annotations?.remove(POD_CLAIM_NAME)?, it.name?))).collect_map()
 }
 
@@ -101,7 +100,7 @@ fn generate(
     template: &str,
 ) -> Result<(String, Option<Action>), String> {
     let in_namespace = |name: &str| Key::new(pod.namespace.clone(), name);
-    let found: Option<Value> = caches.typed(&RESOURCE_CLAIM_TEMPLATES, &in_namespace(template));
+    let found: Option<Value> = caches.typed_as(&RESOURCE_CLAIM_TEMPLATES, &in_namespace(template));
     let found =
         found.ok_or_else(|| format!("the ResourceClaimTemplate {template:?} does not exist in the pod's namespace"))?;
     let names = generated_names(&pod.name, uid, entry);
@@ -130,7 +129,7 @@ fn reserve(plan: &mut Plan, pod: &str, uid: &str, mut claims: Vec<Cached>) {
     claims.dedup_by_key(|claim| Key::of(&claim.object));
     let mut requests = Vec::new();
     for entry in claims.iter().filter(|entry| !entry.object.header().deleting) {
-        let Some(claim) = decode::<ResourceClaim>(&RESOURCE_CLAIMS, entry).filter(is_allocated) else { continue };
+        let Some(claim) = decode::<ResourceClaim>(entry).filter(is_allocated) else { continue };
         let mut all = consumers(&claim).to_vec();
         if all.iter().any(|known| known.uid == uid) {
             continue;

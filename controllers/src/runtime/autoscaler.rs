@@ -120,8 +120,7 @@ impl Autoscalers {
             let began = self.metrics.begin(waited, self.queue.len());
             let memory = self.memories.lock().remove(&key);
             let entry = self.acting.caches.get(&HORIZONTAL_POD_AUTOSCALERS, &key);
-            let autoscaler =
-                entry.as_ref().and_then(|entry| decode::<HorizontalPodAutoscaler>(&HORIZONTAL_POD_AUTOSCALERS, entry));
+            let autoscaler = entry.as_ref().and_then(|entry| decode::<HorizontalPodAutoscaler>(entry));
             if let Some((autoscaler, entry)) = autoscaler.zip(entry.as_ref()) {
                 let uid = autoscaler.metadata.uid.clone();
                 let mut memory =
@@ -246,7 +245,7 @@ impl Autoscalers {
         if sharing.len() > 1 {
             return Err(SelectorProblem::Ambiguous(text.to_owned(), sharing));
         }
-        Ok(pods.iter().filter_map(|pod| decode::<Pod>(&PODS, pod)).map(|pod| PodFacts::of(&pod)).collect())
+        Ok(pods.iter().filter_map(|pod| decode::<Pod>(pod)).map(|pod| PodFacts::of(&pod)).collect())
     }
 
     async fn get_metrics(&self, key: &Key, selector: &str) -> Result<Metrics, String> {

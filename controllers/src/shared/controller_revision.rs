@@ -5,15 +5,14 @@ use apimachinery::view::View as _;
 use apimachinery::view::apps::v1::StatefulSet;
 use k8s_openapi::api::apps::v1::ControllerRevision;
 use k8s_openapi::api::core::v1::PodTemplateSpec;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::runtime::RawExtension;
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::framework::caches::resources::CONTROLLER_REVISIONS;
 use crate::framework::caches::{self, Cached};
 use crate::framework::plan::merge_diff::json as to_json;
-use crate::meta;
+use crate::meta::{self, Object};
 
 /// A template in a form in which equal ones are equal: `metadata: {}` and no metadata are the same, and so are the two
 /// names of the service account's field.
@@ -29,7 +28,7 @@ pub(crate) fn normal(mut template: PodTemplateSpec) -> PodTemplateSpec {
 ///
 /// Decoding repairs free-form JSON. A repaired template would differ from its set's, which would then create revisions without end.
 pub(crate) fn decode(entry: &Cached) -> Option<ControllerRevision> {
-    let revision = caches::decode(&CONTROLLER_REVISIONS, entry)?;
+    let revision = caches::decode(entry)?;
     let [data] = json::members(entry.object.json(), ["data"]).ok()?;
     let data = json::to_value(data.as_bytes()).ok()?;
     Some(ControllerRevision { data: RawExtension(data), ..revision })
@@ -43,8 +42,7 @@ pub(crate) fn template(revision: &ControllerRevision) -> Option<PodTemplateSpec>
 /// A new revision of a set's template: its name is `prefix` and a hash, which `label` carries, too. A name that was taken counts as
 /// a collision, and leads to another hash.
 pub(crate) fn build(
-    set: &ObjectMeta,
-    owner: OwnerReference,
+    set: &impl Object,
     pods: &PodTemplateSpec,
     (prefix, label): (&str, &str),
     (number, collisions): (i64, i32),
@@ -59,10 +57,10 @@ pub(crate) fn build(
     ControllerRevision {
         metadata: ObjectMeta {
             name: Some(format!("{prefix}-{hash}")),
-            namespace: set.namespace.clone(),
+            namespace: set.meta().namespace.clone(),
             labels: Some(labels),
-            annotations: set.annotations.clone(),
-            owner_references: Some(vec![owner]),
+            annotations: set.meta().annotations.clone(),
+            owner_references: Some(vec![meta::controller_reference(set)]),
             ..ObjectMeta::default()
         },
         data: RawExtension(json!({"spec": {"template": template}})),

@@ -12,7 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kontiki_api::fence;
 use serde_json::{Value, json};
 
-use crate::framework::caches::resources::{LEASES, NODES, PODS};
+use crate::framework::caches::resources::NODES;
 use crate::framework::plan::merge_diff::json as to_json;
 use crate::framework::plan::{Action, Deletion, Plan, Precondition};
 use crate::node_health::is_out_of_service;
@@ -77,7 +77,7 @@ pub(crate) fn enforced_after(lease: &Lease) -> Option<Duration> {
 
 /// A patch that changes nothing. It fails, and ends the plan, if the store has a renewal that the cache has not seen.
 pub(crate) fn confirm(lease: &Lease) -> Action {
-    Action::update(LEASES, &lease.metadata, json!({}))
+    Action::update(lease, json!({}))
 }
 
 /// Whether only its finalizers keep the pod.
@@ -88,7 +88,7 @@ pub(crate) fn is_removed(pod: &Pod) -> bool {
 /// Deletes the pod with its own grace period, but at least a second: none would remove it without evidence.
 pub(crate) fn delete_gracefully(pod: &Pod, reason: &'static str) -> Deletion {
     let has_none = pod.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds) == Some(0);
-    Deletion::new(PODS, &pod.metadata, reason).while_owned_as_observed().with_grace_seconds(has_none.then_some(1))
+    Deletion::of(pod, reason).while_owned_as_observed().with_grace_seconds(has_none.then_some(1))
 }
 
 /// Removes the pod without waiting for its node.
@@ -120,5 +120,5 @@ pub(crate) fn disrupted(pod: &Pod, reason: &str, message: &str, now: Timestamp) 
 
 /// Merges `status` into the pod's, if the pod has not changed.
 pub(crate) fn patch_status(pod: &Pod, status: &Value) -> Action {
-    Action::update_status(PODS, &pod.metadata, json!({"status": status}))
+    Action::update_status(pod, json!({"status": status}))
 }

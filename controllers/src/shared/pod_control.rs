@@ -118,7 +118,7 @@ impl Owner<'_> {
 
     /// What Events about it refer to.
     pub(crate) fn about(&self) -> ObjectReference {
-        meta::reference(self.api_version, self.kind, self.metadata)
+        meta::reference_as(self.api_version, self.kind, self.metadata)
     }
 
     /// Whose a pod is, and whose it should be. Nobody on the way out takes in or lets go.
@@ -139,7 +139,7 @@ impl Owner<'_> {
     /// The owners of a pod once it is taken in.
     pub(crate) fn with_us(&self, pod: &StoredObject) -> Vec<Value> {
         let mut owners = owner_references(pod);
-        owners.push(to_json(&meta::controller_reference(self.api_version, self.kind, self.metadata)));
+        owners.push(to_json(&meta::controller_reference_as(self.api_version, self.kind, self.metadata)));
         owners
     }
 
@@ -160,7 +160,7 @@ impl Owner<'_> {
                 labels: shape.labels,
                 annotations: shape.annotations,
                 finalizers: shape.finalizers,
-                owner_references: Some(vec![meta::controller_reference(self.api_version, self.kind, self.metadata)]),
+                owner_references: Some(vec![meta::controller_reference_as(self.api_version, self.kind, self.metadata)]),
                 ..ObjectMeta::default()
             },
             spec: template.spec,
@@ -171,8 +171,8 @@ impl Owner<'_> {
     /// Creates a pod, and says so.
     pub(crate) fn create(&self, pod: &Pod) -> PlannedRequest {
         let about = self.about();
-        let name = pod.metadata.name.as_deref().unwrap_or_default();
-        PlannedRequest::from(Action::Create { resource: PODS, body: to_json(pod) })
+        let name = meta::name(pod);
+        PlannedRequest::from(Action::create(pod))
             .say(normal(&about, "SuccessfulCreate", format!("Created pod: {name}")))
             .complain(warning(&about, "FailedCreate", "Error creating: "))
     }

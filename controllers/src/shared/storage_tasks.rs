@@ -45,7 +45,7 @@ fn identity(task: &Task) -> Value {
 }
 
 fn storage_of(caches: &Caches, node: &str) -> Option<NodeStorage> {
-    caches.typed(&NODE_STORAGES, &Key::new("", node))
+    caches.typed(&Key::new("", node))
 }
 
 /// Whether the node's agent reports on its storage.

@@ -5,9 +5,7 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimVol
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use serde_json::json;
 
-use super::{Set, identity, name};
-use crate::framework::caches::resources::PERSISTENT_VOLUME_CLAIMS;
-use crate::framework::plan::merge_diff::json as to_json;
+use super::{Set, name};
 use crate::framework::plan::{Action, Burst, PlannedRequest, normal, warning};
 use crate::meta;
 use crate::shared::pod_control::PodView;
@@ -24,7 +22,7 @@ fn templates(spec: &StatefulSetSpec) -> impl Iterator<Item = &PersistentVolumeCl
 }
 
 fn claim_name(template: &PersistentVolumeClaim, pod: &str) -> String {
-    format!("{}-{pod}", template.metadata.name.as_deref().unwrap_or_default())
+    format!("{}-{pod}", meta::name(template))
 }
 
 /// Whether a claim has a name as those of the pods of a set.
@@ -97,18 +95,20 @@ fn create(set: &Set<'_>, template: &PersistentVolumeClaim, pod: &str) -> Planned
         spec: template.spec.clone(),
         status: None,
     };
-    let about = identity::about(set.view.stateful_set);
+    let about = meta::reference(set.view.stateful_set);
     let set_name = name(set.view.stateful_set);
     let done = format!("create Claim {chosen} Pod {pod} in StatefulSet {set_name} success");
     let failed = format!("create Claim {chosen} for Pod {pod} in StatefulSet {set_name} failed error: ");
-    PlannedRequest::from(Action::Create { resource: PERSISTENT_VOLUME_CLAIMS, body: to_json(&claim) })
-        .say(normal(&about, "SuccessfulCreate", done))
-        .complain(warning(&about, "FailedCreate", failed))
+    PlannedRequest::from(Action::create(&claim)).say(normal(&about, "SuccessfulCreate", done)).complain(warning(
+        &about,
+        "FailedCreate",
+        failed,
+    ))
 }
 
 fn set_owns(set: &Set<'_>) -> Option<OwnerReference> {
     let owns = when_deleted(set) == "Delete";
-    owns.then(|| meta::controller_reference("apps/v1", "StatefulSet", set.metadata()))
+    owns.then(|| meta::controller_reference(set.view.stateful_set))
 }
 
 /// Who takes a claim along: a pod that is scaled away, the set, or nobody.
@@ -119,7 +119,7 @@ fn owner(set: &Set<'_>, pod: &PodView<'_>, fate: Fate) -> Option<OwnerReference>
     let header = pod.object.header();
     let metadata =
         ObjectMeta { name: Some(header.name.to_string()), uid: Some(header.uid.to_string()), ..ObjectMeta::default() };
-    Some(meta::controller_reference("v1", "Pod", &metadata))
+    Some(meta::controller_reference_as("v1", "Pod", &metadata))
 }
 
 /// Makes the owners of a pod's claims what the retention policy wants.
@@ -148,7 +148,7 @@ fn settle_owner(set: &Set<'_>, claim: &PersistentVolumeClaim, pod: &PodView<'_>,
     }
     let owners: Vec<&OwnerReference> = others.into_iter().chain(&wanted).collect();
     let patch = json!({"metadata": {"ownerReferences": owners}});
-    Some(Action::update(PERSISTENT_VOLUME_CLAIMS, &claim.metadata, patch).into())
+    Some(Action::update(claim, patch).into())
 }
 
 #[cfg(test)]

@@ -2,14 +2,12 @@
 
 use apimachinery::stored::StoredObject;
 use client::event_recorder::Event;
-use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{ObjectReference, Pod};
+use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Map, Value, json};
 
 use super::{Set, claims, name};
 use crate::framework::caches::resources::PODS;
-use crate::framework::plan::merge_diff::json as to_json;
 use crate::framework::plan::{Action, Deletion, PlannedRequest, normal, warning};
 use crate::meta;
 use crate::pod_digest::Phase;
@@ -38,19 +36,14 @@ pub(super) fn revision<'a>(pod: &PodView<'a>) -> Option<&'a str> {
     object.header().label(REVISION)
 }
 
-/// What Events are about.
-pub(super) fn about(stateful_set: &StatefulSet) -> ObjectReference {
-    meta::reference("apps/v1", "StatefulSet", &stateful_set.metadata)
-}
-
 /// Creates the pod of an ordinal.
 pub(super) fn create(set: &Set<'_>, ordinal: i64) -> PlannedRequest {
     let pod = pod(set, ordinal);
     let set_name = name(set.view.stateful_set);
     let pod_name = pod.metadata.name.clone().unwrap_or_default();
-    let about = about(set.view.stateful_set);
+    let about = meta::reference(set.view.stateful_set);
     let what = format!("create Pod {pod_name} in StatefulSet {set_name}");
-    PlannedRequest::from(Action::Create { resource: PODS, body: to_json(&pod) })
+    PlannedRequest::from(Action::create(&pod))
         .say(normal(&about, "SuccessfulCreate", format!("{what} successful")))
         .complain(warning(&about, "FailedCreate", format!("{what} failed error: ")))
 }
@@ -78,7 +71,7 @@ pub(super) fn pod(set: &Set<'_>, ordinal: i64) -> Pod {
             labels: Some(labels),
             annotations: shape.annotations,
             finalizers: shape.finalizers,
-            owner_references: Some(vec![meta::controller_reference("apps/v1", "StatefulSet", metadata)]),
+            owner_references: Some(vec![meta::controller_reference(set.view.stateful_set)]),
             ..ObjectMeta::default()
         },
         spec: Some(spec),
@@ -105,7 +98,7 @@ pub(super) fn repair(ordinal: i64, pod: &PodView<'_>) -> Option<PlannedRequest> 
 /// Deletes a pod; how long it may take is its own matter.
 pub(super) fn delete(set: &Set<'_>, pod: &PodView<'_>, reason: &'static str) -> PlannedRequest {
     let header = pod.object.header();
-    let about = about(set.view.stateful_set);
+    let about = meta::reference(set.view.stateful_set);
     let what = format!("delete Pod {} in StatefulSet {}", header.name, name(set.view.stateful_set));
     PlannedRequest::from(Deletion::new(PODS, pod.object, reason).while_owned_as_observed())
         .say(normal(&about, "SuccessfulDelete", format!("{what} successful")))
@@ -116,7 +109,7 @@ pub(super) fn delete(set: &Set<'_>, pod: &PodView<'_>, reason: &'static str) -> 
 pub(super) fn recreating(set: &Set<'_>, pod: &PodView<'_>) -> Event {
     let header = pod.object.header();
     let set_name = name(set.view.stateful_set);
-    let about = about(set.view.stateful_set);
+    let about = meta::reference(set.view.stateful_set);
     let message = |how| format!("StatefulSet {}/{set_name} is recreating {how} Pod {}", header.namespace, header.name);
     match pod.digest.phase {
         Phase::Failed => warning(&about, "RecreatingFailedPod", message("failed")),

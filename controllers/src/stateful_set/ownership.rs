@@ -6,7 +6,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
 use super::{View, identity, name};
-use crate::framework::caches::resources::CONTROLLER_REVISIONS;
 use crate::framework::plan::{Action, PlannedRequest};
 use crate::meta;
 use crate::replica_set::owners_patch;
@@ -50,7 +49,7 @@ pub(super) fn claim<'a>(view: &View<'a>, selector: &LabelSelector) -> Own<'a> {
                 && meta::selects_labels(selector, &labels)
                 && revision.metadata.deletion_timestamp.is_none() =>
             {
-                own.claims.push(adopt_revision(revision, metadata));
+                own.claims.push(adopt_revision(view, revision));
             }
             _ => {}
         }
@@ -63,9 +62,9 @@ fn controller(metadata: &ObjectMeta) -> Option<&str> {
     owners.find(|owner| owner.controller == Some(true)).map(|owner| owner.uid.as_str())
 }
 
-fn adopt_revision(revision: &ControllerRevision, metadata: &ObjectMeta) -> PlannedRequest {
+fn adopt_revision(view: &View<'_>, revision: &ControllerRevision) -> PlannedRequest {
     let mut owners = revision.metadata.owner_references.clone().unwrap_or_default();
-    owners.push(meta::controller_reference("apps/v1", "StatefulSet", metadata));
+    owners.push(meta::controller_reference(view.stateful_set));
     let patch = json!({"metadata": {"ownerReferences": owners}});
-    Action::update(CONTROLLER_REVISIONS, &revision.metadata, patch).into()
+    Action::update(revision, patch).into()
 }

@@ -5,8 +5,7 @@ use k8s_openapi::api::core::v1::PodTemplateSpec;
 use serde_json::json;
 
 use super::{Set, View, identity, key, name};
-use crate::framework::caches::resources::{CONTROLLER_REVISIONS, STATEFUL_SETS};
-use crate::framework::plan::merge_diff::json as to_json;
+use crate::framework::caches::resources::STATEFUL_SETS;
 use crate::framework::plan::{Action, Deletion, Plan, PlannedRequest};
 use crate::meta;
 use crate::shared::controller_revision::{self, normal, template};
@@ -62,8 +61,7 @@ pub(super) fn settle<'a>(
         return None;
     };
     if equal.revision.unwrap_or_default() < newest {
-        let metadata = &equal.metadata;
-        plan.request(Action::update(CONTROLLER_REVISIONS, metadata, json!({"revision": newest + 1})));
+        plan.request(Action::update(*equal, json!({"revision": newest + 1})));
         return None;
     }
     let told = view.stateful_set.status.as_ref().and_then(|status| status.current_revision.as_ref());
@@ -91,15 +89,18 @@ fn create(plan: &mut Plan, view: &View<'_>, number: i64) {
         let key = key(&view.stateful_set.metadata);
         plan.request(Action::patch_status(STATEFUL_SETS, key, patch));
     } else {
-        plan.request(Action::Create { resource: CONTROLLER_REVISIONS, body: to_json(&revision) });
+        plan.request(Action::create(&revision));
     }
 }
 
 fn build(view: &View<'_>, number: i64, collisions: i32) -> ControllerRevision {
-    let metadata = &view.stateful_set.metadata;
     let prefix: String = name(view.stateful_set).chars().take(PREFIX_MAX).collect();
-    let owner = meta::controller_reference("apps/v1", "StatefulSet", metadata);
-    controller_revision::build(metadata, owner, &view.stateful_set.spec.template, (&prefix, HASH), (number, collisions))
+    controller_revision::build(
+        view.stateful_set,
+        &view.stateful_set.spec.template,
+        (&prefix, HASH),
+        (number, collisions),
+    )
 }
 
 /// Deletes the oldest revisions beyond `spec.revisionHistoryLimit`, none that a pod was made from.
@@ -107,7 +108,7 @@ pub(super) fn clean_up(plan: &mut Plan, set: &Set<'_>) {
     let limit = usize::try_from(set.spec().revision_history_limit.unwrap_or(10)).unwrap_or(usize::MAX);
     let revisions = &set.revisions;
     let is_live = |revision: &ControllerRevision| {
-        let name = revision.metadata.name.as_deref().unwrap_or_default();
+        let name = meta::name(revision);
         name == revisions.current.name
             || name == revisions.update.name
             || set.pods.values().any(|pod| identity::revision(pod) == Some(name))
@@ -116,9 +117,7 @@ pub(super) fn clean_up(plan: &mut Plan, set: &Set<'_>) {
     let past: Vec<_> = revisions.history.iter().filter(|revision| !is_live(revision) && !leaves(revision)).collect();
     let surplus = past.len().saturating_sub(limit);
     let reason = "it is beyond its StatefulSet's revisionHistoryLimit";
-    let deletions = past
-        .into_iter()
-        .take(surplus)
-        .map(|revision| PlannedRequest::from(Deletion::new(CONTROLLER_REVISIONS, &revision.metadata, reason)));
+    let deletions =
+        past.into_iter().take(surplus).map(|revision| PlannedRequest::from(Deletion::of(*revision, reason)));
     plan.together(deletions);
 }

@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use client::cache::Entry;
-use client::resource_claims::{PodClaim, RESOURCE_CLAIMS, RESOURCE_SLICES};
+use client::resource_claims::{PodClaim, RESOURCE_CLAIMS};
 use client::{Key, Resource};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::resource::v1::{
@@ -53,7 +53,7 @@ pub(crate) fn consumers(claim: &ResourceClaim) -> &[ResourceClaimConsumerReferen
 }
 
 pub(super) fn pod_terms(entry: &Entry<Digest>) -> Vec<String> {
-    let Some(pod) = may_have_claims(entry).then(|| decode::<Pod>(&PODS, entry)).flatten() else { return Vec::new() };
+    let Some(pod) = may_have_claims(entry).then(|| decode::<Pod>(entry)).flatten() else { return Vec::new() };
     let (namespace, mut terms) = (&entry.object.header().namespace, Vec::new());
     for wanted in pod.spec.iter().flat_map(|spec| spec.resource_claims.iter().flatten()) {
         if let Some(PodClaim::Named(name) | PodClaim::Generated(name)) = PodClaim::of(wanted, pod.status.as_ref()) {
@@ -65,14 +65,14 @@ pub(super) fn pod_terms(entry: &Entry<Digest>) -> Vec<String> {
 }
 
 pub(super) fn claim_terms(entry: &Entry<Digest>) -> Vec<String> {
-    let Some(claim) = decode::<ResourceClaim>(&RESOURCE_CLAIMS, entry) else { return Vec::new() };
+    let Some(claim) = decode::<ResourceClaim>(entry) else { return Vec::new() };
     let pools = results(&claim).iter().map(|result| pool_term(&result.driver, &result.pool));
     let consumers = consumers(&claim).iter().map(|consumer| consumer_term(&consumer.uid));
     distinct(pools.chain(consumers).chain(is_allocated(&claim).then(|| ALLOCATED.to_owned())).collect())
 }
 
 pub(super) fn slice_terms(entry: &Entry<Digest>) -> Vec<String> {
-    let slice = decode::<ResourceSlice>(&RESOURCE_SLICES, entry);
+    let slice = decode::<ResourceSlice>(entry);
     slice.iter().map(|slice| pool_term(&slice.spec.driver, &slice.spec.pool.name)).collect()
 }
 

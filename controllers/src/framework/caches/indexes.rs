@@ -80,7 +80,7 @@ fn of_pod(entry: &Entry<Digest>) -> Vec<String> {
 }
 
 fn of_node(entry: &Entry<Digest>) -> Vec<String> {
-    let Some(node) = decode::<Node>(&NODES, entry) else { return Vec::new() };
+    let Some(node) = decode::<Node>(entry) else { return Vec::new() };
     let cidrs = node.spec.iter().flat_map(|spec| spec.pod_cidrs.iter().flatten().chain(&spec.pod_cidr));
     let mut terms: Vec<String> = cidrs.map(|cidr| format!("{POD_CIDR}{cidr}")).collect();
     terms.extend(load_balancers::node_terms(&node));

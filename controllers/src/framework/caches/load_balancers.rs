@@ -12,6 +12,7 @@ use client::simulated;
 use k8s_openapi::api::core::v1::Node;
 
 use super::{Digest, mentions};
+use crate::meta;
 
 /// Index terms of Services: those that may concern the load balancer controller, and the owner of a node port.
 pub(crate) const BALANCED: &str = "balanced";
@@ -55,7 +56,7 @@ pub(crate) fn node_terms(node: &Node) -> Vec<String> {
     let has_label = |label: &str| node.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(label));
     let is_ready = status.conditions.iter().flatten().any(|it| it.type_ == "Ready" && it.status == "True");
     if is_ready && !has_label(EXCLUDE_LABEL) && !has_label(simulated::LABEL) {
-        let name = node.metadata.name.as_deref().unwrap_or_default();
+        let name = meta::name(node);
         // One address of each family, an external one if there is any.
         let offered = [all.iter().find(|it| it.is_ipv4()), all.iter().find(|it| it.is_ipv6())];
         terms.extend(offered.into_iter().flatten().map(|address| format!("{OFFERS}{name} {address}")));

@@ -55,7 +55,7 @@ impl State {
             return;
         }
 
-        let Some(node) = decode::<Node>(&NODES, entry) else { return };
+        let Some(node) = decode::<Node>(entry) else { return };
         let first_seen = no_execute(&node).map(id_of).map(|id| {
             let since = previous.get(&id).copied().unwrap_or(entry.received);
             (id, since)
@@ -66,7 +66,7 @@ impl State {
     fn deleted(&mut self, name: &str, entry: &Cached) {
         self.taints.remove(name);
         self.deleted_unreachable.retain(|_, deleted| deleted.elapsed() < DELETION_KEPT);
-        if decode::<Node>(&NODES, entry).is_some_and(|node| is_unreachable(&node)) {
+        if decode::<Node>(entry).is_some_and(|node| is_unreachable(&node)) {
             self.deleted_unreachable.insert(name.to_owned(), Instant::now());
         }
     }

@@ -64,7 +64,7 @@ fn read(lease: &Cached, previous: &Report) -> Report {
 
 /// The nodes in one annotation of a Lease.
 pub(crate) fn named(lease: &Cached, key: &str) -> Vec<String> {
-    let Some(lease) = decode::<Lease>(&LEASES, lease) else { return Vec::new() };
+    let Some(lease) = decode::<Lease>(lease) else { return Vec::new() };
     let names = annotation(&lease.metadata, key).unwrap_or_default().split_terminator(',');
     names.take(OBSERVED_MAX).map(str::to_owned).collect()
 }

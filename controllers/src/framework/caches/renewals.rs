@@ -68,7 +68,7 @@ impl GracePeriods {
 }
 
 fn is_unknown(node: &Cached) -> bool {
-    let conditions = decode::<Node>(&NODES, node).and_then(|node| node.status?.conditions);
+    let conditions = decode::<Node>(node).and_then(|node| node.status?.conditions);
     conditions.iter().flatten().any(|condition| condition.type_ == "Ready" && condition.status == "Unknown")
 }
 

@@ -13,7 +13,7 @@ use memchr::memmem::Finder;
 
 use super::resources::{NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, VOLUME_ATTACHMENTS};
 use super::{Cached, Caches, Digest, decode};
-use crate::meta::selects;
+use crate::meta::{self, selects};
 
 /// On the VolumeAttachments of the attach controller: the volume's unique name. It outlasts the PersistentVolume.
 pub(crate) const ATTACHED_VOLUME: &str = "kontiki.io/volume";
@@ -63,7 +63,7 @@ fn available_prefix(class: &str) -> String {
 pub(crate) fn pod_with_storage(entry: &Entry<Digest>) -> Option<Pod> {
     let spec = entry.object.part(Part::Spec);
     PERSISTENT_TYPES.iter().find_map(|field| field.find(spec))?;
-    decode(&PODS, entry)
+    decode(entry)
 }
 
 pub(crate) fn volumes_of(pod: &Pod) -> impl Iterator<Item = &core::Volume> {
@@ -72,7 +72,7 @@ pub(crate) fn volumes_of(pod: &Pod) -> impl Iterator<Item = &core::Volume> {
 
 pub(crate) fn claims_of(pod: &Pod) -> impl Iterator<Item = Key> {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
-    let name = pod.metadata.name.as_deref().unwrap_or_default();
+    let name = meta::name(pod);
     volumes_of(pod).filter_map(move |volume| Some(Key::new(namespace, claim_name(name, volume)?)))
 }
 
@@ -83,11 +83,11 @@ pub(crate) fn inline_disks_of(pod: &Pod) -> impl Iterator<Item = PersistentVolum
 }
 
 pub(crate) fn claim_of(entry: &Entry<Digest>) -> Option<Claim> {
-    decode(&PERSISTENT_VOLUME_CLAIMS, entry).map(|claim| Claim::new(&claim))
+    decode(entry).map(|claim| Claim::new(&claim))
 }
 
 pub(crate) fn volume_of(entry: &Entry<Digest>) -> Option<Volume> {
-    decode(&PERSISTENT_VOLUMES, entry).map(|volume| Volume::new(&volume))
+    decode(entry).map(|volume| Volume::new(&volume))
 }
 
 pub(super) fn pod_terms(entry: &Entry<Digest>) -> Vec<String> {
@@ -123,7 +123,7 @@ pub(super) fn volume_terms(entry: &Entry<Digest>) -> Vec<String> {
 }
 
 pub(super) fn attachment_terms(entry: &Entry<Digest>) -> Vec<String> {
-    let Some(attachment) = decode::<VolumeAttachment>(&VOLUME_ATTACHMENTS, entry) else { return Vec::new() };
+    let Some(attachment) = decode::<VolumeAttachment>(entry) else { return Vec::new() };
     let mut terms = vec![node_term(&attachment.spec.node_name)];
     terms.extend(annotation(&attachment.metadata, ATTACHED_VOLUME).map(csi_term));
     terms.extend(attachment.spec.source.persistent_volume_name.as_deref().map(volume_term));

@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::Value;
 
 use super::{Action, PlannedRequest, key_of};
-use crate::meta::{self, Strings};
+use crate::meta::{self, Object, Strings};
 
 /// See the module's documentation.
 #[derive(Debug)]
@@ -71,6 +71,11 @@ impl Deletion {
             grace_seconds: None,
             propagation: Propagation::Background,
         }
+    }
+
+    /// Like [`Self::new`], for a typed object.
+    pub(crate) fn of<T: Object>(object: &T, reason: impl Into<Cow<'static, str>>) -> Self {
+        Self::new(T::resource(), object.meta(), reason)
     }
 
     /// For a running pod or Job. Its status can change faster than a cache follows, which must not keep it alive.

@@ -26,7 +26,7 @@ fn served(given: &str) -> Caches {
 }
 
 fn object(caches: &Caches, resource: &client::Resource, name: &str) -> Value {
-    caches.typed(resource, &Key::new(NAMESPACE, name)).unwrap_or_default()
+    caches.typed_as(resource, &Key::new(NAMESPACE, name)).unwrap_or_default()
 }
 
 fn routes(caches: &Caches, proxy: &str) -> String {

@@ -57,8 +57,7 @@ impl Restore<'_> {
         let mut busy = Vec::new();
         for (record, volume) in self.status.volumes.iter().zip(volumes) {
             let name = request_name(record, is_last);
-            let Some(request) = self.caches.typed::<VolumeBackup>(&VOLUME_BACKUPS, &Key::new(&**namespace, &*name))
-            else {
+            let Some(request) = self.caches.typed::<VolumeBackup>(&Key::new(&**namespace, &*name)) else {
                 let mut body =
                     json!(VolumeBackup::new(&name, build!(VolumeBackupSpec { claim_name: record.claim.clone() })));
                 Unstructured::edit(&mut body).metadata().namespace().set_json(json!(namespace));

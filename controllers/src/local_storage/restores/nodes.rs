@@ -20,7 +20,7 @@ use super::super::volumes::{is_image, room_after_promises};
 use super::Restore;
 use crate::framework::caches::Caches;
 use crate::framework::caches::local_volumes::{TERM, node_of};
-use crate::framework::caches::resources::{NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
+use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
 use crate::node_health::readiness;
 use crate::shared::storage_objects::{annotation, get, is_block, json_of, size};
 use crate::shared::storage_tasks::{report_of, reporting_nodes};
@@ -33,7 +33,7 @@ const CANDIDATES_MAX: usize = 900;
 const NODE_PATIENCE: Duration = Duration::from_secs(300);
 
 fn node(caches: &Caches, name: &str) -> Option<Node> {
-    caches.typed(&NODES, &Key::new("", name))
+    caches.typed(&Key::new("", name))
 }
 
 pub(super) fn is_ready(caches: &Caches, name: &str) -> bool {

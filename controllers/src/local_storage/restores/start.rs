@@ -102,7 +102,7 @@ impl Restore<'_> {
     /// Another restore that works on one of these volumes.
     fn rival(&self, records: &[RestoredVolume]) -> Option<VolumeRestore> {
         let all = self.caches.of(&VOLUME_RESTORES).list();
-        let mut others = all.iter().filter_map(|entry| decode::<VolumeRestore>(&VOLUME_RESTORES, entry));
+        let mut others = all.iter().filter_map(|entry| decode::<VolumeRestore>(entry));
         let is_ours = |theirs: &RestoredVolume| records.iter().any(|own| own.name == theirs.name);
         others.find(|it| !it.has_ended() && it.status.iter().flat_map(|it| &it.volumes).any(is_ours))
     }

@@ -95,7 +95,7 @@ impl World {
     }
 
     fn restore(&self) -> VolumeRestore {
-        self.caches.typed(&VOLUME_RESTORES, &Key::new("", "r")).unwrap()
+        self.caches.typed(&Key::new("", "r")).unwrap()
     }
 
     /// One reconcile, and what the rest of the cluster does after it.
