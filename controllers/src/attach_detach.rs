@@ -47,9 +47,9 @@ pub static CONTROLLER: Controller = Controller {
         Watch::of(NODES, watches::of_node),
         Watch::of(CSI_DRIVERS, watches::of_driver),
     ],
-    reconcile: |context, item| match CsiVolume::parse(&item.key.name) {
-        Some(volume) => View { places: view::places(context, &volume), name: &item.key.name, volume, context }.plan(),
-        None => Plan::default(),
+    reconcile: |context, item| {
+        let volume = CsiVolume::parse(&item.key.name)?;
+        Some(View { places: view::places(context, &volume), name: &item.key.name, volume, context }.plan())
     },
 };
 

@@ -19,7 +19,7 @@ pub static CONTROLLER: Controller = Controller {
     component: "clusterrole-aggregation-controller",
     workers: 1,
     watches: &[Watch::of(CLUSTER_ROLES, of_any)],
-    reconcile: |context, item| gather(context, item).unwrap_or_default(),
+    reconcile: gather,
 };
 
 /// All that is looked at.

@@ -41,7 +41,7 @@ pub static CONTROLLER: Controller = Controller {
         Watch::of(CRON_JOBS, itself),
         Watch::of(JOBS, |occurrence, wake| controller_of(occurrence, KIND, &CRON_JOBS, wake)),
     ],
-    reconcile: |context, item| gather(context, item).unwrap_or_default(),
+    reconcile: gather,
 };
 
 /// All that is looked at.

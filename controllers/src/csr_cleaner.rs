@@ -24,7 +24,7 @@ pub static CONTROLLER: Controller = Controller {
     component: "certificatesigningrequest-cleaner-controller",
     workers: 1,
     watches: &[Watch::of(CERTIFICATE_SIGNING_REQUESTS, itself), Watch::of(POD_CERTIFICATE_REQUESTS, itself)],
-    reconcile: |context, item| gather(context, item).unwrap_or_default(),
+    reconcile: gather,
 };
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {

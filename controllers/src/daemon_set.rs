@@ -47,7 +47,7 @@ pub static CONTROLLER: Controller = Controller {
         Watch::of(NODES, of_node),
         Watch::of(PODS, of_pod),
     ],
-    reconcile: |context, item| gather(context, item).unwrap_or_default(),
+    reconcile: gather,
 };
 
 /// All that is looked at.

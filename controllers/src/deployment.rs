@@ -36,7 +36,7 @@ pub static CONTROLLER: Controller = Controller {
     component: "deployment-controller",
     workers: 4,
     watches: &[Watch::of(DEPLOYMENTS, itself), Watch::of(REPLICA_SETS, of_replica_set), Watch::of(PODS, of_gone_pod)],
-    reconcile: |context, item| gather(context, item).unwrap_or_default(),
+    reconcile: gather,
 };
 
 /// All that is looked at.

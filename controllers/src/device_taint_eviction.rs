@@ -41,9 +41,7 @@ pub static CONTROLLER: Controller = Controller {
         Watch::of(PODS, of_bound_pod),
     ],
     reconcile: |context, item| {
-        let plan =
-            if item.resource == RESOURCE_CLAIMS { evict(context, &item.key) } else { report(context, &item.key) };
-        plan.unwrap_or_default()
+        if item.resource == RESOURCE_CLAIMS { evict(context, &item.key) } else { report(context, &item.key) }
     },
 };
 

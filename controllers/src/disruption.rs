@@ -42,7 +42,7 @@ pub static CONTROLLER: Controller = Controller {
         Watch::of(REPLICATION_CONTROLLERS, of_scale),
         Watch::of(STATEFUL_SETS, of_scale),
     ],
-    reconcile: |context, item| gather(context, item).unwrap_or_default(),
+    reconcile: gather,
 };
 
 /// All that is looked at.

@@ -61,7 +61,7 @@ pub static CONTROLLER: Controller = Controller {
         Watch::of(ENDPOINT_SLICES, of_slice),
         Watch::of(NODES, of_zone),
     ],
-    reconcile: |context, item| gather(context, item).unwrap_or_default(),
+    reconcile: gather,
 };
 
 /// What one Service's slices are decided from.

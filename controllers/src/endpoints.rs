@@ -36,7 +36,7 @@ pub static CONTROLLER: Controller = Controller {
     component: "endpoint-controller",
     workers: 2,
     watches: &[Watch::of(SERVICES, itself), Watch::of(PODS, pods::services_of), Watch::of(ENDPOINTS, of_endpoints)],
-    reconcile: |context, item| gather(context, item).unwrap_or_default(),
+    reconcile: gather,
 };
 
 fn reconcile(service: Option<&Service>, pods: &[Arc<Backend>], endpoints: Option<&Endpoints>) -> Plan {

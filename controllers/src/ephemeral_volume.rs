@@ -17,7 +17,7 @@ pub static CONTROLLER: Controller = Controller {
     component: "ephemeral_volume",
     workers: 4,
     watches: &[Watch::of(PODS, of_new_pod), Watch::of(PERSISTENT_VOLUME_CLAIMS, of_deleted_claim)],
-    reconcile: |context, item| reconcile(context, item).unwrap_or_default(),
+    reconcile,
 };
 
 fn reconcile(context: &Context<'_>, item: &Item) -> Option<Plan> {

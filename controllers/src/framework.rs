@@ -32,8 +32,8 @@ pub struct Controller {
     pub workers: usize,
     /// What wakes it.
     pub watches: &'static [Watch],
-    /// Collects the view of a key and calls the pure function.
-    pub reconcile: fn(&Context<'_>, &Item) -> Plan,
+    /// Collects the view of a key and calls the pure function. `None` means that there is nothing to do.
+    pub reconcile: fn(&Context<'_>, &Item) -> Option<Plan>,
 }
 
 /// Which changes wake which keys.

@@ -33,7 +33,7 @@ pub static CONTROLLER: Controller = Controller {
     component: "garbage-collector-controller",
     workers: 8,
     watches: &[Watch { resource: None, keys: woken }],
-    reconcile: |context, item| gather(context, item).unwrap_or_default(),
+    reconcile: gather,
 };
 
 /// All that is looked at.

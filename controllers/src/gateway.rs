@@ -263,19 +263,18 @@ fn supported_features(caches: &Caches, classes: &Resource) -> Option<Value> {
     Some(names.into_iter().map(|name| json!({"name": name})).collect())
 }
 
-fn reconcile(context: &Context<'_>, item: &Item) -> Plan {
+fn reconcile(context: &Context<'_>, item: &Item) -> Option<Plan> {
     if !is_complete(context.caches) {
-        return Plan::wait(DISCOVERY_WAIT);
+        return Some(Plan::wait(DISCOVERY_WAIT));
     }
     let now = context.now.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
-    let plan = if item.resource == GATEWAY_CLASSES {
+    if item.resource == GATEWAY_CLASSES {
         reconcile_class(context.caches, &item.key, &now)
     } else if item.resource == LISTENER_SETS {
         reconcile_listener_set(context.caches, &item.key, &now)
     } else {
         reconcile_gateway(context, &item.key, &now)
-    };
-    plan.unwrap_or_default()
+    }
 }
 
 fn status_patch(resource: &Resource, metadata: &Metadata, status: &Value) -> PlannedRequest {

@@ -71,7 +71,7 @@ pub static CONTROLLER: Controller = Controller {
         Watch::of(SERVICE_ACCOUNTS, of_part),
         Watch::of(ROLE_BINDINGS, of_part),
     ],
-    reconcile,
+    reconcile: |context, item| Some(reconcile(context, item)),
 };
 
 /// The resources that get their caches from discovery.

@@ -131,20 +131,20 @@ fn of_referenced(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     }
 }
 
-fn reconcile(context: &Context<'_>, item: &Item) -> Plan {
+fn reconcile(context: &Context<'_>, item: &Item) -> Option<Plan> {
     if item.resource == INGRESS_CLASSES {
-        return class::reconcile(context.caches);
+        return Some(class::reconcile(context.caches));
     }
     if item.resource == HOST_CLAIMS {
-        return hosts::reconcile_status(context.caches, &item.key, context.now).unwrap_or_default();
+        return hosts::reconcile_status(context.caches, &item.key, context.now);
     }
     let classes = Classes::of(context.caches);
     if classes.is_incomplete() {
-        Plan::default()
+        None
     } else if item.resource == INGRESSES {
-        reconcile_status(context.caches, &classes, &item.key).unwrap_or_default()
+        reconcile_status(context.caches, &classes, &item.key)
     } else {
-        reconcile_proxies(context, &classes)
+        Some(reconcile_proxies(context, &classes))
     }
 }
 

@@ -54,8 +54,7 @@ pub static CONTROLLER: Controller = Controller {
         Watch::of(PODS, orphans::of_pod),
     ],
     reconcile: |context, item| {
-        let plan = if item.resource == PODS { orphans::gather(context, item) } else { gather(context, item) };
-        plan.unwrap_or_default()
+        if item.resource == PODS { orphans::gather(context, item) } else { gather(context, item) }
     },
 };
 

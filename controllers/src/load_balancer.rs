@@ -42,7 +42,7 @@ pub static CONTROLLER: Controller = Controller {
     component: "service-controller",
     workers: 1,
     watches: &[Watch::of(SERVICES, of_service), Watch::of(NODES, of_node), Watch::of(ENDPOINT_SLICES, of_slice)],
-    reconcile: |context, _| reconcile(context),
+    reconcile: |context, _| Some(reconcile(context)),
 };
 
 /// What a Service gets. Without addresses it is pending.

@@ -68,17 +68,19 @@ pub static CONTROLLER: Controller = Controller {
         Watch::of(BACKUP_REHEARSALS, of_rehearsal),
         Watch { resource: None, keys: of_snapshot_api },
     ],
-    reconcile: |context, item| match () {
-        () if item.resource == NODES => reconcile_node(context, &item.key.name),
-        () if item.resource == PERSISTENT_VOLUME_CLAIMS => claims::explain(context.caches, &item.key),
-        () if item.resource == VOLUME_BACKUP_POLICIES => backup_objects::reconcile(context, &item.key),
-        () if item.resource == BACKUP_REHEARSALS => rehearsals::reconcile(context, &item.key),
-        () if item.resource == VOLUME_SNAPSHOTS => snapshots::reconcile(context, &item.key),
-        () if item.resource == VOLUME_SNAPSHOT_CONTENTS => snapshots::reconcile_content(context, &item.key),
-        () if item.resource == CSI_DRIVERS => classes::ensure_driver(context.caches),
-        () if &*item.key.name == CREATE_CLASSES => classes::create(context.caches),
-        () if &*item.key.name == RESTORE_CLASSES => classes::restore(context),
-        () => classes::adjust(context.caches),
+    reconcile: |context, item| {
+        Some(match () {
+            () if item.resource == NODES => reconcile_node(context, &item.key.name),
+            () if item.resource == PERSISTENT_VOLUME_CLAIMS => claims::explain(context.caches, &item.key),
+            () if item.resource == VOLUME_BACKUP_POLICIES => backup_objects::reconcile(context, &item.key),
+            () if item.resource == BACKUP_REHEARSALS => rehearsals::reconcile(context, &item.key),
+            () if item.resource == VOLUME_SNAPSHOTS => snapshots::reconcile(context, &item.key),
+            () if item.resource == VOLUME_SNAPSHOT_CONTENTS => snapshots::reconcile_content(context, &item.key),
+            () if item.resource == CSI_DRIVERS => classes::ensure_driver(context.caches),
+            () if &*item.key.name == CREATE_CLASSES => classes::create(context.caches),
+            () if &*item.key.name == RESTORE_CLASSES => classes::restore(context),
+            () => classes::adjust(context.caches),
+        })
     },
 };
 

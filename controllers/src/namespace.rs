@@ -33,7 +33,7 @@ pub static CONTROLLER: Controller = Controller {
     component: "namespace-controller",
     workers: 2,
     watches: &[Watch::of(NAMESPACES, itself), Watch { resource: None, keys: of_gone_content }],
-    reconcile: |context, item| gather(context, item).unwrap_or_default(),
+    reconcile: gather,
 };
 
 /// All that is looked at.

@@ -19,7 +19,7 @@ pub static CONTROLLER: Controller = Controller {
     component: "cidrAllocator",
     workers: 1,
     watches: &[Watch::of(NODES, itself)],
-    reconcile: |context, item| gather(context, item).unwrap_or_default(),
+    reconcile: gather,
 };
 
 /// All that is looked at.

@@ -55,9 +55,9 @@ pub static CONTROLLER: Controller = Controller {
         Watch::of(PODS, of_pod),
     ],
     reconcile: |context, item| match &*item.key.name {
-        ALL_NODES if !context.caches.has_disrupted_node() => Plan::default(),
-        ALL_NODES => with_all_nodes(context),
-        _ => gather(context, item).unwrap_or_default(),
+        ALL_NODES if !context.caches.has_disrupted_node() => None,
+        ALL_NODES => Some(with_all_nodes(context)),
+        _ => gather(context, item),
     },
 };
 

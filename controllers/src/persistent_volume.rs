@@ -37,13 +37,10 @@ pub static CONTROLLER: Controller = Controller {
         Watch::of(STORAGE_CLASSES, of_class),
         Watch::of(PODS, recycler::of_pod),
     ],
-    reconcile: |context, item| {
-        let plan = match &item.resource {
-            resource if *resource == PERSISTENT_VOLUME_CLAIMS => claim::reconcile(context, &item.key),
-            resource if *resource == PERSISTENT_VOLUMES => volume::reconcile(context, &item.key),
-            _ => Some(hand_out(context, &item.key.name)),
-        };
-        plan.unwrap_or_default()
+    reconcile: |context, item| match &item.resource {
+        resource if *resource == PERSISTENT_VOLUME_CLAIMS => claim::reconcile(context, &item.key),
+        resource if *resource == PERSISTENT_VOLUMES => volume::reconcile(context, &item.key),
+        _ => Some(hand_out(context, &item.key.name)),
     },
 };
 

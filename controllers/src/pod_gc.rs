@@ -38,7 +38,7 @@ pub static CONTROLLER: Controller = Controller {
     component: "pod-garbage-collector",
     workers: 2,
     watches: &[Watch::of(PODS, scheduled), Watch::of(NODES, of_node)],
-    reconcile: |context, item| gather(context, item).unwrap_or_default(),
+    reconcile: gather,
 };
 
 /// All that is looked at.

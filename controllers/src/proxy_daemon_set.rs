@@ -47,7 +47,7 @@ pub static CONTROLLER: Controller = Controller {
         Watch::of(SERVICES, of_namesake),
         Watch::of(NODES, of_node),
     ],
-    reconcile: |context, item| reconcile(context.caches, &item.key).unwrap_or_default(),
+    reconcile: |context, item| reconcile(context.caches, &item.key),
 };
 
 /// Whether a pod is one of the DaemonSet's. The Deployment's selector matches those too, but its scale does not include them.

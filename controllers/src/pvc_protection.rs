@@ -24,9 +24,9 @@ pub static CONTROLLER: Controller = Controller {
         Watch::of(PODS, unused::of_pod),
     ],
     reconcile: |context, item| {
-        let mut plan = protect(&PROTECTION, context, item);
+        let mut plan = protect(&PROTECTION, context, item).unwrap_or_default();
         plan.together(unused::update(context, &item.key));
-        plan
+        Some(plan)
     },
 };
 

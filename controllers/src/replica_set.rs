@@ -38,7 +38,7 @@ pub static CONTROLLER: Controller = Controller {
     component: "replicaset-controller",
     workers: 4,
     watches: &[Watch::of(REPLICA_SETS, itself), Watch::of(PODS, |change, wake| of_pod(&REPLICA_SET, change, wake))],
-    reconcile: |context, item| gather(&REPLICA_SET, context, item).unwrap_or_default(),
+    reconcile: |context, item| gather(&REPLICA_SET, context, item),
 };
 
 /// A kind that works as a ReplicaSet does.

@@ -17,7 +17,7 @@ pub static CONTROLLER: Controller = Controller {
     component: "replication-controller",
     workers: 2,
     watches: &[Watch::of(REPLICATION_CONTROLLERS, itself), Watch::of(PODS, |change, wake| of_pod(&KIND, change, wake))],
-    reconcile: |context, item| gather(&KIND, context, item).unwrap_or_default(),
+    reconcile: |context, item| gather(&KIND, context, item),
 };
 
 static KIND: Kind = Kind { api_version: "v1", name: "ReplicationController", resource: REPLICATION_CONTROLLERS, read };

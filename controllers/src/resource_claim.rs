@@ -31,9 +31,7 @@ pub static CONTROLLER: Controller = Controller {
         Watch::of(RESOURCE_CLAIM_TEMPLATES, of_template),
     ],
     reconcile: |context, item| {
-        let plan =
-            if item.resource == PODS { pods::reconcile(context, &item.key) } else { reconcile(context, &item.key) };
-        plan.unwrap_or_default()
+        if item.resource == PODS { pods::reconcile(context, &item.key) } else { reconcile(context, &item.key) }
     },
 };
 

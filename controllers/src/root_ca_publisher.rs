@@ -26,7 +26,7 @@ pub static CONTROLLER: Controller = Controller {
     component: "root-ca-certificate-publisher",
     workers: 1,
     watches: &[Watch::of(NAMESPACES, itself), Watch::of(CONFIG_MAPS, of_config_map)],
-    reconcile: |context, item| gather(context, item).unwrap_or_default(),
+    reconcile: gather,
 };
 
 /// All that is looked at.

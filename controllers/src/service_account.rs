@@ -17,7 +17,7 @@ pub static CONTROLLER: Controller = Controller {
     component: "serviceaccount-controller",
     workers: 1,
     watches: &[Watch::of(NAMESPACES, itself), Watch::of(SERVICE_ACCOUNTS, of_deleted)],
-    reconcile: |context, item| gather(context, item).unwrap_or_default(),
+    reconcile: gather,
 };
 
 /// All that is looked at.

@@ -26,7 +26,7 @@ pub static CONTROLLER: Controller = Controller {
     component: "serviceaccount-token-controller",
     workers: 2,
     watches: &[Watch::of(SECRETS, of_secret), Watch::of(SERVICE_ACCOUNTS, of_account)],
-    reconcile: |context, item| gather(context, item).unwrap_or_default(),
+    reconcile: gather,
 };
 
 /// All that is looked at.

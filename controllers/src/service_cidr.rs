@@ -30,7 +30,7 @@ pub static CONTROLLER: Controller = Controller {
         Watch::of(SERVICE_CIDRS, terminating),
         Watch::of(SERVICES, terminating),
     ],
-    reconcile: |context, item| reconcile(context, item).unwrap_or_default(),
+    reconcile,
 };
 
 fn terminating(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {

@@ -45,7 +45,7 @@ pub static CONTROLLER: Controller = Controller {
         Watch::of(NODE_STORAGES, of_tasks),
         Watch::of(NODES, of_node),
     ],
-    reconcile: |context, item| reconcile(context, &item.key.name),
+    reconcile: |context, item| Some(reconcile(context, &item.key.name)),
 };
 
 /// Keeps a volume that is deleted before its claim until its directory is gone.

@@ -52,7 +52,7 @@ pub static CONTROLLER: Controller = Controller {
         Watch::of(CONTROLLER_REVISIONS, of_revision),
         Watch::of(PERSISTENT_VOLUME_CLAIMS, of_gone_claim),
     ],
-    reconcile: |context, item| gather(context, item).unwrap_or_default(),
+    reconcile: gather,
 };
 
 /// All that is looked at.

@@ -107,7 +107,7 @@ fn reconcile_between(
         seed: 7,
         last_failure,
     };
-    (controller.reconcile)(&context, &parse_item(item))
+    (controller.reconcile)(&context, &parse_item(item)).unwrap_or_default()
 }
 
 /// Changes the options and keeps the objects, as a restart of the master with other flags does.

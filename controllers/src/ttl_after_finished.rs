@@ -17,7 +17,7 @@ pub static CONTROLLER: Controller = Controller {
     component: "ttl-after-finished-controller",
     workers: 2,
     watches: &[Watch::of(JOBS, itself)],
-    reconcile: |context, item| gather(context, item).unwrap_or_default(),
+    reconcile: gather,
 };
 
 /// All that is looked at.

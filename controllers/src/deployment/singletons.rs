@@ -23,7 +23,7 @@ pub static CONTROLLER: Controller = Controller {
     component: "deployment-controller",
     workers: 1,
     watches: &[Watch::of(DEPLOYMENTS, of_deployment), Watch::of(REPLICA_SETS, of_replica_set), Watch::of(PODS, of_pod)],
-    reconcile: |context, item| annotate_pods(context, &item.key).unwrap_or_default(),
+    reconcile: |context, item| annotate_pods(context, &item.key),
 };
 
 fn annotate_pods(context: &Context<'_>, key: &Key) -> Option<Plan> {

@@ -33,7 +33,7 @@ pub static CONTROLLER: Controller = Controller {
     component: "endpoint-slice-mirroring-controller",
     workers: 1,
     watches: &[Watch::of(ENDPOINTS, same_name), Watch::of(SERVICES, same_name), Watch::of(ENDPOINT_SLICES, of_slice)],
-    reconcile: |context, item| gather(context, item).unwrap_or_default(),
+    reconcile: gather,
 };
 
 /// Makes `slices` say what `endpoints` does; `None` removes them.

@@ -57,7 +57,7 @@ pub static CONTROLLER: Controller = Controller {
         Watch::of(STORAGE_CLASSES, |_, _| ()),
         Watch::of(VOLUME_BACKUP_POLICIES, |_, _| ()),
     ],
-    reconcile,
+    reconcile: |context, item| Some(reconcile(context, item)),
 };
 
 /// It is on the object for as long as there is something to undo.

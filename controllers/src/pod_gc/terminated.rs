@@ -32,7 +32,7 @@ pub static CONTROLLER: Controller = Controller {
     workers: 1,
     // A change of a pod starts no pass, since each would look at all terminated pods.
     watches: &[Watch::of(NAMESPACES, start), Watch::of(PODS, |_, _| {})],
-    reconcile: |context, _| collect(context),
+    reconcile: |context, _| Some(collect(context)),
 };
 
 /// Every new leader is told of this namespace, which starts the timer.

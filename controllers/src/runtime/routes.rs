@@ -99,7 +99,6 @@ mod tests {
 
     use super::*;
     use crate::framework::itself;
-    use crate::framework::plan::Plan;
     use crate::testing::{caches, see};
 
     #[tokio::test(start_paused = true)]
@@ -114,7 +113,7 @@ mod tests {
             component: "noting",
             workers: 1,
             watches: &[Watch { resource: None, keys: note }],
-            reconcile: |_, _| Plan::default(),
+            reconcile: |_, _| None,
         };
         let caches = caches(
             "{apiVersion: v1, kind: Pod, metadata: {name: a, namespace: x}}
@@ -140,7 +139,7 @@ mod tests {
             component: "broken",
             workers: 1,
             watches: &[Watch { resource: None, keys: |_, _| panic!("a bug") }, Watch { resource: None, keys: itself }],
-            reconcile: |_, _| Plan::default(),
+            reconcile: |_, _| None,
         };
         let (caches, queue) = (Caches::new(), WorkQueue::new(BackOff::default()));
         let (built_in, resource) = (caches.all().len(), Resource::new("a.test", "v1", "widgets"));

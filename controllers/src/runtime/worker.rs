@@ -160,7 +160,7 @@ impl Runner {
             seed: acting.env.random(),
             last_failure: self.failures.lock().get(item).cloned(),
         };
-        let plan = (self.controller.reconcile)(&context, item);
+        let plan = (self.controller.reconcile)(&context, item).unwrap_or_default();
         let took = context.instant.elapsed();
         // The keys without a namespace, and the shared proxy's, work for everybody.
         if took > SLOW && !["", "kube-system"].contains(&&*item.key.namespace) {
@@ -210,7 +210,7 @@ mod tests {
     use crate::testing::{parse_item, see};
 
     const IDLE: Controller =
-        Controller { name: "test", component: "test", workers: 1, watches: &[], reconcile: |_, _| Plan::default() };
+        Controller { name: "test", component: "test", workers: 1, watches: &[], reconcile: |_, _| None };
 
     /// Runs a controller against a server that responds by the request's target. A `code` in a response is its status.
     fn start(controller: &'static Controller, respond: fn(String) -> Value) -> (Arc<Acting>, WorkQueue<Item>) {
@@ -247,7 +247,7 @@ mod tests {
             watches: &[],
             reconcile: |_, _| {
                 RECONCILES.fetch_add(1, Ordering::Relaxed);
-                Plan::default()
+                None
             },
         };
         let (_, queue) = start(&COUNTING, |_| json!({}));
@@ -286,7 +286,7 @@ mod tests {
                 let (mut plan, body) = (Plan::default(), json!({"metadata": {"namespace": &*item.key.namespace}}));
                 let create = |_| Action::Create { resource: PODS, body: body.clone() }.into();
                 plan.together((0..item.key.name.parse::<u16>().unwrap()).map(create));
-                plan
+                Some(plan)
             },
             ..IDLE
         };
@@ -306,7 +306,7 @@ mod tests {
         static LOGGING: Controller = Controller {
             reconcile: |_, _| {
                 tracing::warn!("it is odd");
-                Plan::default()
+                None
             },
             ..IDLE
         };

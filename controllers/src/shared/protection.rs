@@ -45,9 +45,9 @@ impl Protection {
 /// Adds or removes the finalizer.
 ///
 /// The users are counted again by the store before it goes: a cache that lags may not know the latest.
-pub(crate) fn protect(protection: &Protection, context: &Context<'_>, item: &Item) -> Plan {
+pub(crate) fn protect(protection: &Protection, context: &Context<'_>, item: &Item) -> Option<Plan> {
     let mut plan = Plan::default();
-    let Some(entry) = context.caches.get(&item.resource, &item.key) else { return plan };
+    let entry = context.caches.get(&item.resource, &item.key)?;
 
     let mut rest = finalizers(&entry);
     let is_kept = rest.iter().any(|finalizer| finalizer == protection.finalizer);
@@ -62,12 +62,12 @@ pub(crate) fn protect(protection: &Protection, context: &Context<'_>, item: &Ite
             plan.together(protection.users.iter().map(|user| Action::Confirm(unused(user)).into()));
             rest.retain(|finalizer| finalizer != protection.finalizer);
         }
-        _ => return plan,
+        _ => return None,
     }
 
     let patch = json!({ "metadata": { "finalizers": rest } });
     plan.request(Action::update_cached(item.resource.clone(), &entry.object, patch));
-    plan
+    Some(plan)
 }
 
 /// Wakes one object if it waits to go.

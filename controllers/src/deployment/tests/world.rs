@@ -143,7 +143,7 @@ impl World {
             seed: u64::try_from(self.revision).unwrap(),
             last_failure: None,
         };
-        (controller.reconcile)(&context, item)
+        (controller.reconcile)(&context, item).unwrap_or_default()
     }
 
     fn apply(&mut self, plan: Plan) {

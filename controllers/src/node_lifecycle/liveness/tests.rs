@@ -92,7 +92,7 @@ impl Cluster {
             seed: 7,
             last_failure: None,
         };
-        (CONTROLLER.reconcile)(&context, &parse_item("nodes n0")).to_string()
+        (CONTROLLER.reconcile)(&context, &parse_item("nodes n0")).unwrap_or_default().to_string()
     }
 
     /// The next move, so many seconds after the last one.
