@@ -208,11 +208,7 @@ impl View<'_> {
             // If the node does not list the volume this changes nothing, and ends the plan if the cache is behind.
             Some(node) if attachment.is_some() || node.lists(self.name) => plan.request(self.list(node, false)),
             None if attachment.is_some() => {
-                plan.request(Action::Confirm(Precondition::Absent {
-                    resource: NODES,
-                    key: Key::new("", name),
-                    uid: None,
-                }));
+                plan.request(Action::confirm_absent(NODES, Key::new("", name), None));
             }
             _ => {}
         }

@@ -94,8 +94,7 @@ fn collect(view: &View<'_>) -> Plan {
         match owner {
             Owner::Missing(resource, key) => {
                 let uid = Some(reference.uid.to_string());
-                let gone = Precondition::Absent { resource: resource.clone(), key: key.clone(), uid };
-                confirmations.push(PlannedRequest::from(Action::Confirm(gone)));
+                confirmations.push(Action::confirm_absent(resource.clone(), key.clone(), uid));
             }
             Owner::Unresolvable => {
                 let OwnerReference { kind, name, .. } = reference;
@@ -182,7 +181,7 @@ fn orphan(plan: &mut Plan, view: &View<'_>) {
     let forget = |(resource, dependent): &(Resource, Cached)| {
         let owners = dependent.object.header().owner_references.iter();
         let rest = owners.filter(|reference| reference.uid != *uid);
-        PlannedRequest::from(owners_patch(resource, dependent, rest))
+        owners_patch(resource, dependent, rest)
     };
     plan.together(view.context.caches.dependents(uid).iter().map(forget));
 

@@ -420,9 +420,7 @@ fn reconcile_listener_set(caches: &Caches, key: &Key, now: &str) -> Option<Plan>
     let own = Reference { kind: "ListenerSet", namespace: key.namespace.to_string(), name: key.name.to_string() };
     let mut requests = routes.statuses(routes.objects.iter().map(|route| api::detached_from(route, own.clone())));
     requests.extend(sets.patches(|set| &set.metadata, sets.objects.iter().map(|set| set.detached(now))));
-    let mut plan = Plan::default();
-    plan.together(requests);
-    Some(plan)
+    Some(Plan::of(requests))
 }
 
 fn reconcile_gateway(context: &Context<'_>, key: &Key, now: &str) -> Option<Plan> {

@@ -82,9 +82,7 @@ fn reconcile(context: &Context<'_>) -> Plan {
     }
     let decided = pooled.into_iter().chain(at_nodes).zip(outcomes);
     requests.extend(decided.filter_map(|(service, outcome)| publish(service, outcome, context.now)));
-    let mut plan = Plan::default();
-    plan.together(requests);
-    plan
+    Plan::of(requests)
 }
 
 fn key(service: &Service) -> Key {

@@ -15,7 +15,7 @@ use serde_json::json;
 use crate::framework::caches::AggregatedApi;
 use crate::framework::caches::resources::{EVENTS, NAMESPACES, PODS};
 use crate::framework::plan::merge_diff::{json as to_json, merge_diff};
-use crate::framework::plan::{Action, Plan, PlannedRequest, Precondition};
+use crate::framework::plan::{Action, Plan, Precondition};
 use crate::framework::{Context, Controller, Failure, Item, Occurrence, Waker, Watch, itself};
 use crate::shared::protection::wake_waiting;
 
@@ -81,12 +81,10 @@ fn reconcile(view: &View<'_>, aggregated: &[AggregatedApi], last_failure: Option
     let has_pods = view.contents.iter().any(|content| content.resource == PODS);
     let due = view.contents.iter().filter(|content| content.untouched > 0 && (!has_pods || content.resource == PODS));
     let uid = metadata.uid.clone().unwrap_or_default();
-    let delete_all = |resource: &Resource| {
-        PlannedRequest::from(Action::DeleteAll {
-            resource: resource.clone(),
-            namespace: name.clone(),
-            uid: uid.clone(),
-        })
+    let delete_all = |resource: &Resource| Action::DeleteAll {
+        resource: resource.clone(),
+        namespace: name.clone(),
+        uid: uid.clone(),
     };
     plan.together(due.map(|content| &content.resource).filter(is_available).map(delete_all));
     if !view.contents.is_empty() || !blocking.is_empty() {
@@ -97,10 +95,7 @@ fn reconcile(view: &View<'_>, aggregated: &[AggregatedApi], last_failure: Option
     let uncached = available.iter().copied().filter(|resource| **resource == EVENTS || api_of(resource).is_some());
     plan.together(uncached.map(delete_all));
     let empty = |resource: &Resource| {
-        PlannedRequest::from(Action::Confirm(Precondition::Empty {
-            resource: resource.clone(),
-            namespace: name.clone(),
-        }))
+        Action::Confirm(Precondition::Empty { resource: resource.clone(), namespace: name.clone() })
     };
     plan.together(available.into_iter().map(empty));
     finalize(&mut plan, view.namespace, name);

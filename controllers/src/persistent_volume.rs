@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use crate::framework::caches::decode;
 use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, STORAGE_CLASSES};
 use crate::framework::caches::storage::{claim_of, volume_of};
-use crate::framework::plan::{Action, Plan, PlannedRequest};
+use crate::framework::plan::{Action, Plan};
 use crate::framework::{Context, Controller, Occurrence, Waker, Watch, itself};
 use crate::meta::at_revision;
 
@@ -65,12 +65,7 @@ fn hand_out(context: &Context<'_>, class: &str) -> Plan {
         if binding::reserved_for(context, &claim).is_none()
             && let Some(volume) = pool.take(&claim)
         {
-            requests.push(PlannedRequest::from(binding::reserve(
-                context,
-                &volume.object.header().name,
-                volume.object.revision(),
-                &claim,
-            )));
+            requests.push(binding::reserve(context, &volume.object.header().name, volume.object.revision(), &claim));
         }
     }
     plan.together(requests);

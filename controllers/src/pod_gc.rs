@@ -106,7 +106,7 @@ fn unmark(context: &Context<'_>, entry: &Cached) -> Option<Plan> {
 fn remove(pod: &Pod, evidence: &Evidence) -> Plan {
     let mut plan = Plan::default();
     if !forced_deletion::is_removed(pod) {
-        plan.together(forced_deletion::fail(pod, json!({})).map(Into::into));
+        plan.together(forced_deletion::fail(pod, json!({})));
         plan.request(delete_now(pod, evidence));
     }
     plan
@@ -115,9 +115,7 @@ fn remove(pod: &Pod, evidence: &Evidence) -> Plan {
 /// Decides about an unfinished pod whose Node does not exist.
 fn collect_orphan(context: &Context<'_>, pod: &Pod, entry: &Cached, node: &str) -> Plan {
     if let Some(left) = quarantine_left(context, pod) {
-        let mut plan = Plan::default();
-        plan.wake(left);
-        return plan;
+        return Plan::wait(left);
     }
 
     if forced_deletion::wants_fence(pod) {
@@ -144,7 +142,7 @@ fn remove_orphan(context: &Context<'_>, pod: &Pod, node: &str) -> Plan {
     let mut plan = Plan::default();
     let evidence = Evidence::of_deleted_node(&mut plan, node);
     let failure = forced_deletion::fail(pod, disrupted(pod, REASON, NODE_GONE, context.now));
-    plan.together(failure.map(Into::into));
+    plan.together(failure);
     plan.request(delete_now(pod, &evidence));
     plan
 }
@@ -156,7 +154,7 @@ fn await_stop(context: &Context<'_>, pod: &Pod, entry: &Cached, node: &str, wait
     let target = pod.status.as_ref().and_then(|status| condition(status, DISRUPTION_TARGET));
     let is_marked = target.is_some_and(|target| target.reason.as_deref() == Some(REASON));
     if !is_marked || pod.metadata.deletion_timestamp.is_none() {
-        plan.request(Action::Confirm(Precondition::Absent { resource: NODES, key: Key::new("", node), uid: None }));
+        plan.request(Action::confirm_absent(NODES, Key::new("", node), None));
         plan.request(forced_deletion::patch_status(pod, &disrupted(pod, REASON, NODE_GONE, context.now)));
         plan.request(delete_gracefully(pod, "its Node has been deleted"));
         return plan;

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::framework::caches::devices::{consumers, is_allocated, may_have_claims};
 use crate::framework::caches::resources::PODS;
 use crate::framework::caches::{Cached, Caches, Digest, decode};
-use crate::framework::plan::{Action, Deletion, Plan, PlannedRequest, Precondition};
+use crate::framework::plan::{Action, Deletion, Plan};
 use crate::framework::{Context, Controller, Occurrence, Waker, Watch, itself};
 use crate::meta::at_revision;
 
@@ -65,10 +65,7 @@ fn reconcile(context: &Context<'_>, key: &Key) -> Option<Plan> {
             Some(known) if is_done(&known) => {}
             Some(_) => remaining.push(consumer),
             // The cache may not show a new pod yet.
-            None => {
-                let gone = Precondition::Absent { resource: PODS, key: pod, uid: Some(consumer.uid.clone()) };
-                unknown.push(PlannedRequest::from(Action::Confirm(gone)));
-            }
+            None => unknown.push(Action::confirm_absent(PODS, pod, Some(consumer.uid.clone()))),
         }
     }
     plan.together(unknown);

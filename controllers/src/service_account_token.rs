@@ -13,7 +13,7 @@ use serde_json::json;
 
 use crate::framework::caches::resources::{SECRETS, SERVICE_ACCOUNTS};
 use crate::framework::caches::{Cached, decode};
-use crate::framework::plan::{Action, Deletion, Plan, PlannedRequest, Precondition};
+use crate::framework::plan::{Action, Deletion, Plan};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
 
 const TYPE: &str = "kubernetes.io/service-account-token";
@@ -49,12 +49,12 @@ pub fn reconcile(view: &View<'_>, item: &Item) -> Plan {
     let uid = annotation(view.secret, ACCOUNT_UID);
     let is_meant = |account: &&ServiceAccount| uid.is_none() || account.metadata.uid.as_deref() == uid;
     if let Some(account) = view.account.filter(is_meant) {
-        plan.together(complete(view, account, item).map(Into::into));
+        plan.together(complete(view, account, item));
         return plan;
     }
     let account = Key::new(item.key.namespace.clone(), name);
     let uid = uid.map(str::to_owned);
-    plan.request(Action::Confirm(Precondition::Absent { resource: SERVICE_ACCOUNTS, key: account, uid }));
+    plan.request(Action::confirm_absent(SERVICE_ACCOUNTS, account, uid));
     plan.request(Deletion::of(view.secret, "its ServiceAccount is gone"));
     plan
 }
@@ -90,11 +90,11 @@ fn forget(accounts: &[ServiceAccount], secret: &Key) -> Plan {
     let strike = |account: &ServiceAccount| {
         let named = account.secrets.as_ref().filter(|named| named.iter().any(is_it))?;
         let rest: Vec<&ObjectReference> = named.iter().filter(|reference| !is_it(reference)).collect();
-        Some(PlannedRequest::from(Action::update(account, json!({ "secrets": rest }))))
+        Some(Action::update(account, json!({ "secrets": rest })))
     };
-    let patches: Vec<PlannedRequest> = accounts.iter().filter_map(strike).collect();
+    let patches: Vec<Action> = accounts.iter().filter_map(strike).collect();
     if !patches.is_empty() {
-        plan.request(Action::Confirm(Precondition::Absent { resource: SECRETS, key: secret.clone(), uid: None }));
+        plan.request(Action::confirm_absent(SECRETS, secret.clone(), None));
         plan.together(patches);
     }
     plan

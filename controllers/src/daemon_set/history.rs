@@ -9,7 +9,7 @@ use super::facts::Facts;
 use super::pods::REVISION_HASH;
 use crate::framework::caches::Cached;
 use crate::framework::caches::resources::CONTROLLER_REVISIONS;
-use crate::framework::plan::{Action, Deletion, Plan, PlannedRequest};
+use crate::framework::plan::{Action, Deletion, Plan};
 use crate::meta;
 use crate::shared::controller_revision::{self, normal, template};
 
@@ -93,8 +93,7 @@ impl History<'_> {
         let leaving = |revision: &Revision<'_>| revision.object.header().deleting;
         let going = old.into_iter().filter(|revision| !is_live(revision) && !leaving(revision)).take(surplus);
         let reason = "it is beyond its DaemonSet's revisionHistoryLimit";
-        let deletions =
-            going.map(|revision| PlannedRequest::from(Deletion::new(CONTROLLER_REVISIONS, revision.object, reason)));
+        let deletions = going.map(|revision| Deletion::new(CONTROLLER_REVISIONS, revision.object, reason));
         plan.together(deletions);
     }
 }

@@ -1,7 +1,7 @@
 //! Deletes old ReplicaSets beyond `revisionHistoryLimit`.
 
 use super::{Sets, View, actual, annotations, asked, by_creation};
-use crate::framework::plan::{Deletion, Plan, PlannedRequest};
+use crate::framework::plan::{Deletion, Plan};
 
 /// Deletes the oldest revisions beyond `spec.revisionHistoryLimit`, only empty ones.
 pub(super) fn clean_up(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>) {
@@ -15,6 +15,6 @@ pub(super) fn clean_up(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>) {
         actual(replica_set) == 0 && asked(replica_set) == 0 && replica_set.metadata.generation <= observed
     });
     let reason = "it is empty, and beyond its Deployment's revisionHistoryLimit";
-    let deletions = settled.map(|replica_set| PlannedRequest::from(Deletion::of(*replica_set, reason)));
+    let deletions = settled.map(|replica_set| Deletion::of(*replica_set, reason));
     plan.together(deletions);
 }

@@ -37,9 +37,7 @@ fn annotate_pods(context: &Context<'_>, key: &Key) -> Option<Plan> {
     let pods = replica_sets.iter().flat_map(|set| caches.of(&PODS).owned_by(&set.object.header().uid));
     let own = pods.filter(|pod| *pod.object.header().namespace == *key.namespace);
 
-    let mut plan = Plan::default();
-    plan.together(own.filter(lacks_annotation).map(|pod| annotate(&pod)));
-    Some(plan)
+    Some(Plan::of(own.filter(lacks_annotation).map(|pod| annotate(&pod))))
 }
 
 /// A pod without a node is left alone, so that the change does not compete with its binding.

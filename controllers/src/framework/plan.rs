@@ -117,6 +117,11 @@ impl Action {
         Self::Create { resource: T::resource(), body: merge_diff::json(object) }
     }
 
+    /// Confirms with the API server that an object does not exist. With `uid`, another one may have its name.
+    pub(crate) fn confirm_absent(resource: Resource, key: Key, uid: Option<String>) -> Self {
+        Self::Confirm(Precondition::Absent { resource, key, uid })
+    }
+
     /// A merge patch of an object.
     pub(crate) fn patch(resource: Resource, key: Key, patch: Value) -> Self {
         Self::Patch { resource, key, subresource: "", patch }
@@ -201,6 +206,13 @@ pub enum Precondition {
 }
 
 impl Plan {
+    /// A plan of one step, whose requests run at the same time.
+    pub(crate) fn of(requests: impl IntoIterator<Item = impl Into<PlannedRequest>>) -> Self {
+        let mut plan = Self::default();
+        plan.together(requests);
+        plan
+    }
+
     /// Does nothing but look again after this time.
     pub(crate) fn wait(duration: Duration) -> Self {
         Self { wake_after: Some(duration), ..Self::default() }
@@ -212,8 +224,8 @@ impl Plan {
     }
 
     /// Adds a step whose requests run at the same time; nothing when there are none.
-    pub(crate) fn together(&mut self, requests: impl IntoIterator<Item = PlannedRequest>) {
-        self.step(Concurrency::Together, requests.into_iter().collect());
+    pub(crate) fn together(&mut self, requests: impl IntoIterator<Item = impl Into<PlannedRequest>>) {
+        self.step(Concurrency::Together, requests.into_iter().map(Into::into).collect());
     }
 
     /// Adds a step that runs by [`Concurrency::SlowStart`]; nothing when there are no requests.

@@ -7,7 +7,7 @@ use k8s_openapi::api::batch::v1::Job;
 use super::{KIND, labels, pods, untrack};
 use crate::framework::caches::Cached;
 use crate::framework::caches::resources::{JOBS, PODS};
-use crate::framework::plan::{Action, Plan, Precondition};
+use crate::framework::plan::{Action, Plan};
 use crate::framework::{Context, Item, Occurrence, Waker};
 use crate::meta;
 
@@ -42,7 +42,7 @@ pub(super) fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
             if exists(&context.caches.get(&JOBS, &key), &uid) {
                 return None;
             }
-            plan.request(Action::Confirm(Precondition::Absent { resource: JOBS, key, uid: Some(uid) }));
+            plan.request(Action::confirm_absent(JOBS, key, Some(uid)));
         }
         Belongs::ToNobody => {
             // One that may still be taken in is left to its Job.

@@ -148,7 +148,5 @@ pub(super) fn adjust(caches: &Caches) -> Plan {
             }
         }
     }
-    let mut plan = Plan::default();
-    plan.together(requests);
-    plan
+    Plan::of(requests)
 }

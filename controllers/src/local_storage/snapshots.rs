@@ -27,7 +27,7 @@ use crate::framework::caches::resources::{
     PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES, VOLUME_SNAPSHOT_CLASSES, VOLUME_SNAPSHOT_CONTENTS,
     VOLUME_SNAPSHOTS,
 };
-use crate::framework::plan::{Action, Plan, Precondition, key_of, normal, warning};
+use crate::framework::plan::{Action, Plan, key_of, normal, warning};
 use crate::shared::storage_objects::{capacity, get, is_deleting, let_go};
 
 const IS_DEFAULT: &str = "snapshot.storage.kubernetes.io/is-default-class";
@@ -62,7 +62,7 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Plan {
         Some(content) => status_from(&content),
         None => match new_content(caches, &snapshot) {
             Ok(body) => {
-                plan.together(body.map(|body| Action::Create { resource: VOLUME_SNAPSHOT_CONTENTS, body }.into()));
+                plan.together(body.map(|body| Action::Create { resource: VOLUME_SNAPSHOT_CONTENTS, body }));
                 return plan;
             }
             Err(why) => {
@@ -181,11 +181,7 @@ pub(super) fn reconcile_content(context: &Context<'_>, key: &Key) -> Plan {
     if is_deleting(&content) {
         plan.together(let_go(VOLUME_SNAPSHOT_CONTENTS, &content, FINALIZER).filter(|_| !is_placed));
     } else if has_lost && spec.deletion_policy() == "Delete" {
-        plan.request(Action::Confirm(Precondition::Absent {
-            resource: VOLUME_SNAPSHOTS,
-            key: key_of(reference),
-            uid: Some(uid.to_owned()),
-        }));
+        plan.request(Action::confirm_absent(VOLUME_SNAPSHOTS, key_of(reference), Some(uid.to_owned())));
         plan.request(delete(
             VOLUME_SNAPSHOT_CONTENTS,
             &content,

@@ -51,7 +51,7 @@ pub(super) fn plan(plan: &mut Plan, view: &View<'_>) {
     if !marked.is_empty() {
         plan.request(confirm(view.lease));
         let fail = |pod: &&Pod| forced_deletion::fail(pod, disrupted(pod, "DeletionByFence", MESSAGE, view.now));
-        plan.together(marked.iter().filter_map(fail).map(Into::into));
+        plan.together(marked.iter().filter_map(fail));
         let say = |pod: &Pod| normal(&meta::reference(pod), "Fenced", MESSAGE);
         plan.together(marked.iter().map(|pod| PlannedRequest::from(delete_now(pod, &evidence)).say(say(pod))));
     }
@@ -60,7 +60,7 @@ pub(super) fn plan(plan: &mut Plan, view: &View<'_>) {
     }
     if (view.has_healthy_node)() {
         plan.request(confirm(view.lease));
-        plan.together(others.iter().map(|pod| delete_gracefully(pod, "its fence has expired").into()));
+        plan.together(others.iter().map(|pod| delete_gracefully(pod, "its fence has expired")));
     } else {
         plan.wake(RECHECK);
     }

@@ -16,7 +16,7 @@ use crate::framework::Context;
 use crate::framework::caches::resources::{PERSISTENT_VOLUMES, STORAGE_CLASSES};
 use crate::framework::caches::storage::volume_of;
 use crate::framework::caches::{Digest, decode};
-use crate::framework::plan::{Action, Plan, PlannedRequest, Precondition, normal, warning};
+use crate::framework::plan::{Action, Plan, PlannedRequest, normal, warning};
 
 /// On a claim: the provisioner that is to create its volume. Provisioners read one or the other.
 const PROVISIONER: [&str; 2] =
@@ -58,11 +58,7 @@ fn keep_bound(context: &Context<'_>, claim: &ClaimView) -> Plan {
             ("ClaimLost", "Bound claim has lost reference to PersistentVolume. Data on the volume is lost!")
         }
         None => {
-            plan.request(Action::Confirm(Precondition::Absent {
-                resource: PERSISTENT_VOLUMES,
-                key: Key::new("", name),
-                uid: None,
-            }));
+            plan.request(Action::confirm_absent(PERSISTENT_VOLUMES, Key::new("", name), None));
             ("ClaimLost", "Bound claim has lost its PersistentVolume. Data on the volume is lost!")
         }
     };
@@ -222,9 +218,7 @@ fn provision(claim: &ClaimView, class: &StorageClass, advice: &str) -> Plan {
     }
     if PROVISIONER.iter().any(|key| annotation(&claim.object.metadata, key) != Some(provisioner)) {
         let annotations = serde_json::Map::from_iter(PROVISIONER.map(|key| (key.to_owned(), json!(provisioner))));
-        let mut plan = Plan::default();
-        plan.request(patch_claim(&claim.facts, json!({"metadata": {"annotations": annotations}})));
-        return plan;
+        return Plan::of([patch_claim(&claim.facts, json!({"metadata": {"annotations": annotations}}))]);
     }
     let message = format!(
         "Waiting for a volume to be created either by the external provisioner '{provisioner}' or manually by the system \

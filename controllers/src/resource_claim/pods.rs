@@ -139,7 +139,7 @@ fn reserve(plan: &mut Plan, pod: &str, uid: &str, mut claims: Vec<Cached>) {
             continue;
         }
         all.push(consumer(pod, uid));
-        requests.push(PlannedRequest::from(patch(entry, "status", json!({"status": {"reservedFor": all}}))));
+        requests.push(patch(entry, "status", json!({"status": {"reservedFor": all}})));
     }
     plan.together(requests);
 }

@@ -284,7 +284,7 @@ mod tests {
         static CREATING: Controller = Controller {
             reconcile: |_, item| {
                 let (mut plan, body) = (Plan::default(), json!({"metadata": {"namespace": &*item.key.namespace}}));
-                let create = |_| Action::Create { resource: PODS, body: body.clone() }.into();
+                let create = |_| Action::Create { resource: PODS, body: body.clone() };
                 plan.together((0..item.key.name.parse::<u16>().unwrap()).map(create));
                 Some(plan)
             },

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::framework::caches::resources::NODES;
 use crate::framework::plan::merge_diff::json as to_json;
-use crate::framework::plan::{Action, Deletion, Plan, Precondition};
+use crate::framework::plan::{Action, Deletion, Plan};
 use crate::node_health::is_out_of_service;
 use crate::pod_digest::PodDigest;
 
@@ -36,7 +36,7 @@ impl Evidence {
 
     /// An administrator has deleted the Node. The plan ends at this step if the store still has it.
     pub(crate) fn of_deleted_node(plan: &mut Plan, node: &str) -> Self {
-        plan.request(Action::Confirm(Precondition::Absent { resource: NODES, key: Key::new("", node), uid: None }));
+        plan.request(Action::confirm_absent(NODES, Key::new("", node), None));
         Self("its Node has been deleted")
     }
 

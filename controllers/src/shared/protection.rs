@@ -59,7 +59,7 @@ pub(crate) fn protect(protection: &Protection, context: &Context<'_>, item: &Ite
                 by: user.resource.clone(),
                 uses: user.uses,
             };
-            plan.together(protection.users.iter().map(|user| Action::Confirm(unused(user)).into()));
+            plan.together(protection.users.iter().map(|user| Action::Confirm(unused(user))));
             rest.retain(|finalizer| finalizer != protection.finalizer);
         }
         _ => return None,

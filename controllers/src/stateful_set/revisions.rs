@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::{Set, View, identity, key, name};
 use crate::framework::caches::resources::STATEFUL_SETS;
-use crate::framework::plan::{Action, Deletion, Plan, PlannedRequest};
+use crate::framework::plan::{Action, Deletion, Plan};
 use crate::meta;
 use crate::shared::controller_revision::{self, normal, template};
 
@@ -117,7 +117,6 @@ pub(super) fn clean_up(plan: &mut Plan, set: &Set<'_>) {
     let past: Vec<_> = revisions.history.iter().filter(|revision| !is_live(revision) && !leaves(revision)).collect();
     let surplus = past.len().saturating_sub(limit);
     let reason = "it is beyond its StatefulSet's revisionHistoryLimit";
-    let deletions =
-        past.into_iter().take(surplus).map(|revision| PlannedRequest::from(Deletion::of(*revision, reason)));
+    let deletions = past.into_iter().take(surplus).map(|revision| Deletion::of(*revision, reason));
     plan.together(deletions);
 }
