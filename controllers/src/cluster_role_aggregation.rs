@@ -1,11 +1,9 @@
 //! The ClusterRole aggregation controller: a role with an aggregation rule gets the rules of the roles that it selects.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use client::Key;
 use client::matching::label_selector;
 use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde_json::json;
 
 use crate::framework::caches::resources::CLUSTER_ROLES;
@@ -19,52 +17,27 @@ pub static CONTROLLER: Controller = Controller {
     component: "clusterrole-aggregation-controller",
     workers: 1,
     watches: &[Watch::of(CLUSTER_ROLES, of_any)],
-    reconcile: gather,
+    reconcile,
 };
 
-/// All that is looked at.
-pub struct View<'a> {
-    /// The role.
-    pub role: &'a ClusterRole,
-    /// At least the roles that it selects, in the order of their names.
-    pub roles: &'a [ClusterRole],
-}
-
-/// Decides.
-pub fn reconcile(view: &View<'_>) -> Plan {
-    let mut plan = Plan::default();
-    let Some(rule) = &view.role.aggregation_rule else { return plan };
-    let name = view.role.metadata.name.clone().unwrap_or_default();
-    let selectors = rule.cluster_role_selectors.iter().flatten();
-    let mut others: Vec<&ClusterRole> =
-        view.roles.iter().filter(|other| other.metadata.name.as_ref() != Some(&name)).collect();
-    let (mut rules, mut seen) = (Vec::<PolicyRule>::new(), BTreeSet::new());
-    for selector in selectors {
-        for other in others.extract_if(.., |other| selects(selector, other.metadata.labels.as_ref())) {
-            rules.extend(other.rules.iter().flatten().filter(|rule| seen.insert(json!(rule).to_string())).cloned());
-        }
-    }
-    if view.role.rules.clone().unwrap_or_default() != rules {
-        let patch = json!({ "rules": rules });
-        plan.request(Action::patch(CLUSTER_ROLES, Key::new("", name), patch));
-    }
-    plan
-}
-
-fn selects(selector: &LabelSelector, labels: Option<&BTreeMap<String, String>>) -> bool {
-    label_selector(selector).is_some_and(|selector| selector.matches(|key| labels?.get(key).map(String::as_str)))
-}
-
-fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
+fn reconcile(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let role: ClusterRole = context.caches.typed(&item.key)?;
     let selectors = role.aggregation_rule.as_ref()?.cluster_role_selectors.iter().flatten();
-    let selectors: Vec<_> = selectors.filter_map(label_selector).collect();
-    let entries = context.caches.of(&CLUSTER_ROLES).list();
-    // Decoding all roles would delay a grant, which clients use right after they have created its role.
-    let selected = entries.iter().filter(|entry| selectors.iter().any(|it| meta::selects(it, entry.object.header())));
-    let mut roles: Vec<ClusterRole> = selected.filter_map(|entry| entry.decode().ok()).collect();
-    roles.sort_by(|one, other| one.metadata.name.cmp(&other.metadata.name));
-    Some(reconcile(&View { role: &role, roles: &roles }))
+    let mut others = context.caches.of(&CLUSTER_ROLES).list();
+    others.retain(|other| *other.object.header().name != *item.key.name);
+    others.sort_by(|one, other| one.object.header().name.cmp(&other.object.header().name));
+
+    let mut rules = Vec::<PolicyRule>::new();
+    let mut seen = BTreeSet::new();
+    for selector in selectors.filter_map(label_selector) {
+        // Decoding all roles would delay a grant, which clients use right after they have created its role.
+        let selected = others.extract_if(.., |other| meta::selects(&selector, other.object.header()));
+        let granted = selected.filter_map(|other| other.decode::<ClusterRole>().ok()?.rules).flatten();
+        rules.extend(granted.filter(|rule| seen.insert(json!(rule).to_string())));
+    }
+
+    let is_outdated = role.rules.unwrap_or_default() != rules;
+    is_outdated.then(|| Plan::of([Action::patch(CLUSTER_ROLES, item.key.clone(), json!({ "rules": rules }))]))
 }
 
 /// Any role may be one that another one selects. Which of them select is seen when each is looked at, once for many changes: at a

@@ -4,7 +4,7 @@
 //! has, and the node is tried again. Simulated nodes get none, so that they leave the range to real ones.
 
 use apimachinery::cidr::Cidr;
-use client::{Key, simulated};
+use client::simulated;
 use k8s_openapi::api::core::v1::Node;
 use serde_json::json;
 
@@ -19,39 +19,29 @@ pub static CONTROLLER: Controller = Controller {
     component: "cidrAllocator",
     workers: 1,
     watches: &[Watch::of(NODES, itself)],
-    reconcile: gather,
+    reconcile,
 };
 
-/// All that is looked at.
-pub struct View<'a> {
-    /// The node.
-    pub node: &'a Node,
-    /// The ranges of the cluster, with the prefix of a node's part.
-    pub cluster_cidrs: &'a [(Cidr, u8)],
-    /// What all nodes have.
-    pub taken: &'a [Cidr],
-}
-
-/// Decides.
-pub fn reconcile(view: &View<'_>) -> Plan {
-    let mut plan = Plan::default();
-    if !needs_cidr(view.node) || view.cluster_cidrs.is_empty() {
-        return plan;
+fn reconcile(context: &Context<'_>, item: &Item) -> Option<Plan> {
+    let node: Node = context.caches.typed(&item.key).filter(needs_cidr)?;
+    let cluster_cidrs = &context.caches.options().cluster_cidrs;
+    if cluster_cidrs.is_empty() {
+        return None;
     }
+
+    let taken = context.caches.pod_cidrs();
     let parts: Option<Vec<Cidr>> =
-        view.cluster_cidrs.iter().map(|(range, prefix)| first_free(*range, *prefix, view.taken)).collect();
+        cluster_cidrs.iter().map(|(range, prefix)| first_free(*range, *prefix, &taken)).collect();
     let Some(parts) = parts else {
-        let about = meta::reference(view.node);
+        let mut plan = Plan::wait(std::time::Duration::from_secs(30));
         let message = "no part of the cluster's pod address range is free: delete nodes that are gone, or set spec.podCIDR of this node";
-        plan.warn(&about, "CIDRNotAvailable", message);
-        plan.wake(std::time::Duration::from_secs(30));
-        return plan;
+        plan.warn(&meta::reference(&node), "CIDRNotAvailable", message);
+        return Some(plan);
     };
+
     let values: Vec<String> = parts.iter().map(Cidr::to_string).collect();
-    let key = Key::new("", view.node.metadata.name.clone().unwrap_or_default());
     let patch = json!({"spec": {"podCIDR": values.first(), "podCIDRs": values}});
-    plan.request(Action::patch(NODES, key, patch));
-    plan
+    Some(Plan::of([Action::patch(NODES, item.key.clone(), patch)]))
 }
 
 /// The lowest part of `range` with this prefix length that overlaps with none of `taken`.
@@ -71,12 +61,6 @@ fn needs_cidr(node: &Node) -> bool {
     let has = node.spec.as_ref().and_then(|spec| spec.pod_cidr.as_ref()).is_some_and(|cidr| !cidr.is_empty());
     let is_simulated = node.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(simulated::LABEL));
     !has && !is_simulated && node.metadata.deletion_timestamp.is_none()
-}
-
-fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
-    let node: Node = context.caches.typed(&item.key).filter(needs_cidr)?;
-    let taken = context.caches.pod_cidrs();
-    Some(reconcile(&View { node: &node, cluster_cidrs: &context.caches.options().cluster_cidrs, taken: &taken }))
 }
 
 #[cfg(test)]

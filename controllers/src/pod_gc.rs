@@ -11,14 +11,14 @@ use serde_json::json;
 
 use crate::framework::caches::resources::{NODES, PODS};
 use crate::framework::caches::{Cached, Digest, decode, mentions};
-use crate::framework::plan::{Action, Plan, Precondition};
+use crate::framework::plan::{Action, Plan};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch};
 use crate::node_health;
 use crate::pod_digest::condition;
 use crate::shared::forced_deletion::{
     self, BY_TAINT, DISRUPTION_TARGET, Evidence, delete_gracefully, delete_now, disrupted, fence_wait,
 };
-use crate::shared::pod_control::{PodView, views};
+use crate::shared::pod_control::views;
 use crate::shared::wall_clock;
 
 pub mod terminated;
@@ -38,37 +38,10 @@ pub static CONTROLLER: Controller = Controller {
     component: "pod-garbage-collector",
     workers: 2,
     watches: &[Watch::of(PODS, scheduled), Watch::of(NODES, of_node)],
-    reconcile: gather,
+    reconcile,
 };
 
-/// All that is looked at.
-pub struct View<'a> {
-    /// The pod.
-    pub pod: PodView<'a>,
-    /// Whether its node exists.
-    pub node_exists: bool,
-}
-
-/// Decides.
-pub fn reconcile(view: &View<'_>) -> Plan {
-    let mut plan = Plan::default();
-    let node = &view.pod.digest.node;
-    if node.is_empty() {
-        // Never started: nothing has to stop.
-        if view.pod.digest.deletion.is_none() {
-            return plan;
-        }
-    } else if view.node_exists {
-        return plan;
-    } else {
-        let gone = Precondition::Absent { resource: NODES, key: Key::new("", &**node), uid: None };
-        plan.request(Action::Confirm(gone));
-    }
-    plan.request(terminated::delete(&view.pod, "it has no node"));
-    plan
-}
-
-fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
+fn reconcile(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let entry: Cached = context.caches.get(&PODS, &item.key)?;
     let entries = [entry];
     let pod = *views(&entries).first()?;
@@ -88,7 +61,19 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     if node.is_some() && pod.digest.deletion.is_none() && mentions(&entries[0], BY_TAINT) {
         return unmark(context, &entries[0]);
     }
-    Some(reconcile(&View { pod, node_exists: node.is_some() }))
+
+    if node.is_some() {
+        return None;
+    }
+
+    let deletion = terminated::delete(&pod, "it has no node");
+    if pod.digest.node.is_empty() {
+        // Never started: nothing has to stop.
+        return pod.digest.deletion.map(|_| Plan::of([deletion]));
+    }
+    let mut plan = Plan::of([Action::confirm_absent(NODES, Key::new("", &*pod.digest.node), None)]);
+    plan.request(deletion);
+    Some(plan)
 }
 
 fn unmark(context: &Context<'_>, entry: &Cached) -> Option<Plan> {

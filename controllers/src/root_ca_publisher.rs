@@ -26,57 +26,31 @@ pub static CONTROLLER: Controller = Controller {
     component: "root-ca-certificate-publisher",
     workers: 1,
     watches: &[Watch::of(NAMESPACES, itself), Watch::of(CONFIG_MAPS, of_config_map)],
-    reconcile: gather,
+    reconcile,
 };
 
-/// All that is looked at.
-pub struct View<'a> {
-    /// The namespace.
-    pub namespace: &'a Namespace,
-    /// The config map, if there is one.
-    pub present: Option<&'a ConfigMap>,
-    /// What it should say.
-    pub root_ca_pem: &'a str,
-}
-
-/// Decides.
-pub fn reconcile(view: &View<'_>) -> Plan {
-    let mut plan = Plan::default();
-    if view.root_ca_pem.is_empty() || !is_active(view.namespace) {
-        return plan;
-    }
-    let namespace = view.namespace.metadata.name.clone().unwrap_or_default();
-    let data = BTreeMap::from([(FILE.to_owned(), view.root_ca_pem.to_owned())]);
-    match view.present {
-        None => {
-            let (name, text) = DESCRIPTION;
-            let config_map = ConfigMap {
-                metadata: ObjectMeta {
-                    name: Some(NAME.to_owned()),
-                    namespace: Some(namespace),
-                    annotations: Some(BTreeMap::from([(name.to_owned(), text.to_owned())])),
-                    ..ObjectMeta::default()
-                },
-                data: Some(data),
-                ..ConfigMap::default()
-            };
-            plan.request(Action::create(&config_map));
-        }
-        Some(present) if present.data.as_ref() != Some(&data) => {
-            let patch = json!({"data": data});
-            let key = Key::new(namespace, NAME);
-            plan.request(Action::patch(CONFIG_MAPS, key, patch));
-        }
-        Some(_) => {}
-    }
-    plan
-}
-
-fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
-    let namespace: Namespace = context.caches.typed(&item.key)?;
-    let present: Option<ConfigMap> = context.caches.typed(&Key::new(item.key.name.clone(), NAME));
+fn reconcile(context: &Context<'_>, item: &Item) -> Option<Plan> {
+    let namespace: Namespace = context.caches.typed(&item.key).filter(is_active)?;
     let root_ca_pem = &context.caches.options().root_ca_pem;
-    Some(reconcile(&View { namespace: &namespace, present: present.as_ref(), root_ca_pem }))
+    if root_ca_pem.is_empty() {
+        return None;
+    }
+
+    let key = Key::new(item.key.name.clone(), NAME);
+    let data = BTreeMap::from([(FILE.to_owned(), root_ca_pem.clone())]);
+    if let Some(present) = context.caches.typed::<ConfigMap>(&key) {
+        let is_outdated = present.data.as_ref() != Some(&data);
+        return is_outdated.then(|| Plan::of([Action::patch(CONFIG_MAPS, key, json!({"data": data}))]));
+    }
+
+    let (name, text) = DESCRIPTION;
+    let metadata = ObjectMeta {
+        name: Some(NAME.to_owned()),
+        namespace: namespace.metadata.name,
+        annotations: Some(BTreeMap::from([(name.to_owned(), text.to_owned())])),
+        ..ObjectMeta::default()
+    };
+    Some(Plan::of([Action::create(&ConfigMap { metadata, data: Some(data), ..ConfigMap::default() })]))
 }
 
 fn of_config_map(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {

@@ -17,40 +17,18 @@ pub static CONTROLLER: Controller = Controller {
     component: "serviceaccount-controller",
     workers: 1,
     watches: &[Watch::of(NAMESPACES, itself), Watch::of(SERVICE_ACCOUNTS, of_deleted)],
-    reconcile: gather,
+    reconcile,
 };
 
-/// All that is looked at.
-pub struct View<'a> {
-    /// The namespace.
-    pub namespace: &'a Namespace,
-    /// Whether it has the account.
-    pub present: bool,
-}
-
-/// Decides.
-pub fn reconcile(view: &View<'_>) -> Plan {
-    let mut plan = Plan::default();
-    if view.present || !is_active(view.namespace) {
-        return plan;
+fn reconcile(context: &Context<'_>, item: &Item) -> Option<Plan> {
+    let namespace: Namespace = context.caches.typed(&item.key).filter(is_active)?;
+    if context.caches.get(&SERVICE_ACCOUNTS, &Key::new(item.key.name.clone(), NAME)).is_some() {
+        return None;
     }
-    let account = ServiceAccount {
-        metadata: ObjectMeta {
-            name: Some(NAME.to_owned()),
-            namespace: view.namespace.metadata.name.clone(),
-            ..ObjectMeta::default()
-        },
-        ..ServiceAccount::default()
-    };
-    plan.request(Action::create(&account));
-    plan
-}
 
-fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
-    let namespace: Namespace = context.caches.typed(&item.key)?;
-    let account = Key::new(item.key.name.clone(), NAME);
-    let present = context.caches.get(&SERVICE_ACCOUNTS, &account).is_some();
-    Some(reconcile(&View { namespace: &namespace, present }))
+    let metadata =
+        ObjectMeta { name: Some(NAME.to_owned()), namespace: namespace.metadata.name, ..ObjectMeta::default() };
+    Some(Plan::of([Action::create(&ServiceAccount { metadata, ..ServiceAccount::default() })]))
 }
 
 fn of_deleted(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {

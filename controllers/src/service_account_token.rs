@@ -26,37 +26,29 @@ pub static CONTROLLER: Controller = Controller {
     component: "serviceaccount-token-controller",
     workers: 2,
     watches: &[Watch::of(SECRETS, of_secret), Watch::of(SERVICE_ACCOUNTS, of_account)],
-    reconcile: gather,
+    reconcile,
 };
 
-/// All that is looked at.
-pub struct View<'a> {
-    /// The secret.
-    pub secret: &'a Secret,
-    /// The account whose name is on it, if there is one.
-    pub account: Option<&'a ServiceAccount>,
-    /// What whoever uses the token trusts.
-    pub root_ca_pem: &'a str,
-}
-
-/// Decides.
-pub fn reconcile(view: &View<'_>, item: &Item) -> Plan {
-    let mut plan = Plan::default();
-    let metadata = &view.secret.metadata;
-    let Some(name) = annotation(view.secret, ACCOUNT).filter(|_| metadata.deletion_timestamp.is_none()) else {
-        return plan;
+fn reconcile(context: &Context<'_>, item: &Item) -> Option<Plan> {
+    let caches = context.caches;
+    let Some(entry) = caches.get(&SECRETS, &item.key) else {
+        let accounts = caches.of(&SERVICE_ACCOUNTS).in_namespace(&item.key.namespace);
+        let accounts: Vec<ServiceAccount> = accounts.iter().filter_map(|account| decode(account)).collect();
+        return Some(forget(&accounts, &item.key));
     };
-    let uid = annotation(view.secret, ACCOUNT_UID);
-    let is_meant = |account: &&ServiceAccount| uid.is_none() || account.metadata.uid.as_deref() == uid;
-    if let Some(account) = view.account.filter(is_meant) {
-        plan.together(complete(view, account, item));
-        return plan;
+    let secret: Secret = decode(&entry).filter(|_| is_for_token(&entry))?;
+    let name = annotation(&secret, ACCOUNT).filter(|_| secret.metadata.deletion_timestamp.is_none())?;
+
+    let key = Key::new(item.key.namespace.clone(), name);
+    let uid = annotation(&secret, ACCOUNT_UID);
+    let is_meant = |account: &ServiceAccount| uid.is_none() || account.metadata.uid.as_deref() == uid;
+    if let Some(account) = caches.typed(&key).filter(is_meant) {
+        return Some(Plan::of(complete(&secret, &account, &caches.options().root_ca_pem, item)));
     }
-    let account = Key::new(item.key.namespace.clone(), name);
-    let uid = uid.map(str::to_owned);
-    plan.request(Action::confirm_absent(SERVICE_ACCOUNTS, account, uid));
-    plan.request(Deletion::of(view.secret, "its ServiceAccount is gone"));
-    plan
+
+    let mut plan = Plan::of([Action::confirm_absent(SERVICE_ACCOUNTS, key, uid.map(str::to_owned))]);
+    plan.request(Deletion::of(&secret, "its ServiceAccount is gone"));
+    Some(plan)
 }
 
 fn annotation<'a>(secret: &'a Secret, key: &str) -> Option<&'a str> {
@@ -64,13 +56,12 @@ fn annotation<'a>(secret: &'a Secret, key: &str) -> Option<&'a str> {
 }
 
 /// Adds what is missing, if anything is. What may not be changed stays as it was made.
-fn complete(view: &View<'_>, account: &ServiceAccount, item: &Item) -> Option<Action> {
-    let secret = view.secret;
+fn complete(secret: &Secret, account: &ServiceAccount, root_ca_pem: &str, item: &Item) -> Option<Action> {
     let value = |key: &str| secret.data.as_ref()?.get(key).map(|value| value.0.as_slice());
     let present = |key: &str| value(key).unwrap_or_default();
     let mut missing = BTreeMap::new();
-    if !view.root_ca_pem.is_empty() && present("ca.crt") != view.root_ca_pem.as_bytes() {
-        missing.insert("ca.crt", ByteString(view.root_ca_pem.into()));
+    if !root_ca_pem.is_empty() && present("ca.crt") != root_ca_pem.as_bytes() {
+        missing.insert("ca.crt", ByteString(root_ca_pem.into()));
     }
     if present("namespace").is_empty() {
         missing.insert("namespace", ByteString(item.key.namespace.as_bytes().into()));
@@ -98,20 +89,6 @@ fn forget(accounts: &[ServiceAccount], secret: &Key) -> Plan {
         plan.together(patches);
     }
     plan
-}
-
-fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
-    let caches = context.caches;
-    let Some(entry) = caches.get(&SECRETS, &item.key) else {
-        let accounts = caches.of(&SERVICE_ACCOUNTS).in_namespace(&item.key.namespace);
-        let accounts: Vec<ServiceAccount> = accounts.iter().filter_map(|account| decode(account)).collect();
-        return Some(forget(&accounts, &item.key));
-    };
-    let secret: Secret = decode(&entry).filter(|_| is_for_token(&entry))?;
-    let account = annotation(&secret, ACCOUNT).map(|name| Key::new(item.key.namespace.clone(), name))?;
-    let account: Option<ServiceAccount> = caches.typed(&account);
-    let root_ca_pem = &context.caches.options().root_ca_pem;
-    Some(reconcile(&View { secret: &secret, account: account.as_ref(), root_ca_pem }, item))
 }
 
 /// The little of a secret that says what it is for.

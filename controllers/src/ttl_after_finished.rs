@@ -1,8 +1,6 @@
 //! The TTL-after-finished controller: deletes a finished Job, pods first, after `ttlSecondsAfterFinished`.
 
-use std::time::Duration;
-
-use jiff::{SignedDuration, Timestamp};
+use jiff::SignedDuration;
 use k8s_openapi::api::batch::v1::Job;
 
 use crate::framework::caches::resources::JOBS;
@@ -17,46 +15,21 @@ pub static CONTROLLER: Controller = Controller {
     component: "ttl-after-finished-controller",
     workers: 2,
     watches: &[Watch::of(JOBS, itself)],
-    reconcile: gather,
+    reconcile,
 };
 
-/// All that is looked at.
-pub struct View<'a> {
-    /// The Job.
-    pub job: &'a Job,
-    /// The time of day.
-    pub now: Timestamp,
-}
+fn reconcile(context: &Context<'_>, item: &Item) -> Option<Plan> {
+    let job = context.caches.typed::<Job>(&item.key).filter(|job| job.metadata.deletion_timestamp.is_none())?;
+    let finished_at = finished(job.status.as_ref()?)?.last_transition_time.as_ref()?.0;
+    let ttl = SignedDuration::from_secs(i64::from(job.spec.as_ref()?.ttl_seconds_after_finished?));
+    let end = finished_at.checked_add(ttl).ok()?;
+    let now = context.now.checked_add(wall_clock::skew(context, item, finished_at)).ok()?;
 
-/// Decides.
-pub fn reconcile(view: &View<'_>) -> Plan {
-    let mut plan = Plan::default();
-    let metadata = &view.job.metadata;
-    let Some(end) = end(view.job).filter(|_| metadata.deletion_timestamp.is_none()) else { return plan };
-    match Duration::try_from(end.duration_since(view.now)) {
-        Ok(left) if !left.is_zero() => plan.wake(left),
-        _ => {
-            let deletion = Deletion::of(view.job, "its ttlSecondsAfterFinished has passed");
-            plan.request(deletion.with_propagation(Propagation::Foreground));
-        }
+    if end > now {
+        return Some(Plan::wait(end.duration_since(now).unsigned_abs()));
     }
-    plan
-}
-
-/// When the Job is to go; `None`: not, or not yet known.
-fn end(job: &Job) -> Option<Timestamp> {
-    let seconds = job.spec.as_ref()?.ttl_seconds_after_finished?;
-    finished_at(job)?.checked_add(SignedDuration::from_secs(i64::from(seconds))).ok()
-}
-
-fn finished_at(job: &Job) -> Option<Timestamp> {
-    Some(finished(job.status.as_ref()?)?.last_transition_time.as_ref()?.0)
-}
-
-fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
-    let job: Job = context.caches.typed(&item.key)?;
-    let now = context.now.checked_add(wall_clock::skew(context, item, finished_at(&job)?)).ok()?;
-    Some(reconcile(&View { job: &job, now }))
+    let deletion = Deletion::of(&job, "its ttlSecondsAfterFinished has passed");
+    Some(Plan::of([deletion.with_propagation(Propagation::Foreground)]))
 }
 
 #[cfg(test)]
