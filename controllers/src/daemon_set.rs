@@ -8,14 +8,13 @@
 use client::matching::label_selector;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::DaemonSet;
-use serde_json::json;
 
 use crate::framework::caches::resources::{CONTROLLER_REVISIONS, DAEMON_SETS, NODES, PODS};
 use crate::framework::caches::{Cached, decode};
-use crate::framework::plan::{Action, Plan, PlannedRequest};
+use crate::framework::plan::{Plan, PlannedRequest};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, controller_of, itself};
 use crate::meta;
-use crate::shared::pod_control::{Claim, Owner, patch_metadata, patch_metadata_of, reassign, wake_adopters};
+use crate::shared::pod_control::{Claim, Owner, reassign, wake_adopters};
 
 mod facts;
 mod history;
@@ -127,23 +126,16 @@ fn claim<'a>(view: &View<'a>, selector: &apimachinery::selector::LabelSelector) 
         let object = pod.view.object;
         match owner.claim(selector, object) {
             Claim::Owned => pods.push(pod),
-            Claim::Adopt => {
-                claims.push(patch_metadata(object, json!({"ownerReferences": owner.with_us(object)})).into())
-            }
-            Claim::Release => {
-                claims.push(patch_metadata(object, json!({"ownerReferences": owner.without_us(object)})).into());
-            }
+            Claim::Adopt => claims.push(owner.adopt(PODS, object)),
+            Claim::Release => claims.push(owner.release(PODS, object)),
             Claim::Foreign => {}
         }
     }
     for revision in view.revisions {
-        let patch = |owners: Vec<serde_json::Value>| -> Action {
-            patch_metadata_of(CONTROLLER_REVISIONS, revision.object, json!({ "ownerReferences": owners }))
-        };
         match owner.claim(selector, revision.object) {
             Claim::Owned => revisions.push(revision),
-            Claim::Adopt => claims.push(patch(owner.with_us(revision.object)).into()),
-            Claim::Release => claims.push(patch(owner.without_us(revision.object)).into()),
+            Claim::Adopt => claims.push(owner.adopt(CONTROLLER_REVISIONS, revision.object)),
+            Claim::Release => claims.push(owner.release(CONTROLLER_REVISIONS, revision.object)),
             Claim::Foreign => {}
         }
     }

@@ -12,11 +12,10 @@ use client::Resource;
 use client::matching::label_selector;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::ReplicaSet;
-use serde_json::json;
 
 use crate::framework::caches::resources::{PODS, REPLICA_SETS};
 use crate::framework::caches::{Cached, Caches, decode};
-use crate::framework::plan::{Action, Burst, Plan, PlannedRequest};
+use crate::framework::plan::{Burst, Plan, PlannedRequest};
 use crate::framework::{Context, Controller, Failure, Item, Occurrence, Waker, Watch, controller_of, itself};
 use crate::meta::{self, Names};
 use crate::pod_digest::PodDigest;
@@ -98,21 +97,15 @@ fn claim<'a>(owner: Owner<'_>, view: &View<'a>, selector: &LabelSelector) -> (Ve
     for pod in view.pods {
         match owner.claim(selector, pod.object) {
             Claim::Owned => owned.push(*pod),
-            Claim::Release => claims.push(owners_patch(pod, owner.without_us(pod.object)).into()),
+            Claim::Release => claims.push(owner.release(PODS, pod.object)),
             Claim::Adopt if pod.digest.is_active() => {
-                claims.push(owners_patch(pod, owner.with_us(pod.object)).into());
+                claims.push(owner.adopt(PODS, pod.object));
                 owned.push(*pod);
             }
             Claim::Adopt | Claim::Foreign => {}
         }
     }
     (owned, claims)
-}
-
-/// Sets the owners of a pod, if it still is this one.
-pub(crate) fn owners_patch(pod: &PodView<'_>, owners: Vec<serde_json::Value>) -> Action {
-    let patch = json!({"metadata": {"ownerReferences": owners, "uid": pod.object.header().uid}});
-    Action::update_cached(PODS, pod.object, patch)
 }
 
 /// Creates what is missing, deletes what is too much.

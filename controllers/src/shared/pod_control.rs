@@ -149,6 +149,16 @@ impl Owner<'_> {
         owner_references(pod).into_iter().filter(|owner| OwnerReference::of(owner).uid() != ours).collect()
     }
 
+    /// The patch that adopts an object.
+    pub(crate) fn adopt(&self, resource: Resource, object: &StoredObject) -> PlannedRequest {
+        patch_metadata_of(resource, object, json!({"ownerReferences": self.with_us(object)})).into()
+    }
+
+    /// The patch that releases an object.
+    pub(crate) fn release(&self, resource: Resource, object: &StoredObject) -> PlannedRequest {
+        patch_metadata_of(resource, object, json!({"ownerReferences": self.without_us(object)})).into()
+    }
+
     /// A pod of a template.
     pub(crate) fn pod(&self, template: PodTemplateSpec, base: String, name: String) -> Pod {
         let shape = template.metadata.unwrap_or_default();
@@ -193,7 +203,7 @@ pub(crate) fn patch_metadata(pod: &StoredObject, metadata: Value) -> Action {
 }
 
 /// The same for another object.
-pub(crate) fn patch_metadata_of(resource: Resource, object: &StoredObject, mut metadata: Value) -> Action {
+fn patch_metadata_of(resource: Resource, object: &StoredObject, mut metadata: Value) -> Action {
     view::meta::v1::ObjectMeta::edit(&mut metadata).uid().set(&*object.header().uid);
     Action::update_cached(resource, object, json!({ "metadata": metadata }))
 }

@@ -3,7 +3,6 @@
 use apimachinery::stored::StoredObject;
 use client::event_recorder::Event;
 use k8s_openapi::api::core::v1::Pod;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Map, Value, json};
 
 use super::{Set, claims, name};
@@ -11,7 +10,7 @@ use crate::framework::caches::resources::PODS;
 use crate::framework::plan::{Action, Deletion, PlannedRequest, normal, warning};
 use crate::meta;
 use crate::pod_digest::Phase;
-use crate::shared::pod_control::PodView;
+use crate::shared::pod_control::{Owner, PodView};
 
 /// The label that tells a pod's identity.
 pub(crate) const POD_NAME: &str = "statefulset.kubernetes.io/pod-name";
@@ -54,29 +53,15 @@ pub(super) fn pod(set: &Set<'_>, ordinal: i64) -> Pod {
     let set_name = name(set.view.stateful_set);
     let name = pod_name(set_name, ordinal);
     let revision = set.revision_of(ordinal);
-    let template = revision.template.clone();
-    let shape = template.metadata.unwrap_or_default();
-    let mut labels = shape.labels.unwrap_or_default();
+    let mut template = revision.template.clone();
+    let labels = template.metadata.get_or_insert_default().labels.get_or_insert_default();
     labels.extend(identity_labels(&name, ordinal));
     labels.insert(REVISION.to_owned(), revision.name.clone());
-    let mut spec = template.spec.unwrap_or_default();
+    let spec = template.spec.get_or_insert_default();
     spec.hostname = Some(name.clone());
     spec.subdomain = set.spec().service_name.clone().filter(|service| !service.is_empty());
-    spec.volumes = claims::volumes(set.spec(), &name, spec.volumes);
-    Pod {
-        metadata: ObjectMeta {
-            name: Some(name),
-            generate_name: Some(format!("{set_name}-")),
-            namespace: metadata.namespace.clone(),
-            labels: Some(labels),
-            annotations: shape.annotations,
-            finalizers: shape.finalizers,
-            owner_references: Some(vec![meta::controller_reference(set.view.stateful_set)]),
-            ..ObjectMeta::default()
-        },
-        spec: Some(spec),
-        status: None,
-    }
+    spec.volumes = claims::volumes(set.spec(), &name, spec.volumes.take());
+    Owner { api_version: "apps/v1", kind: "StatefulSet", metadata }.pod(template, format!("{set_name}-"), name)
 }
 
 fn identity_labels(name: &str, ordinal: i64) -> [(String, String); 2] {

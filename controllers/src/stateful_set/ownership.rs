@@ -6,9 +6,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
 use super::{View, identity, name};
+use crate::framework::caches::resources::PODS;
 use crate::framework::plan::{Action, PlannedRequest};
 use crate::meta;
-use crate::replica_set::owners_patch;
 use crate::shared::pod_control::{Owner, PodView};
 
 /// What is its own, and the patches that make or unmake others so.
@@ -33,10 +33,10 @@ pub(super) fn claim<'a>(view: &View<'a>, selector: &LabelSelector) -> Own<'a> {
         match meta::controller_uid(pod.object) {
             Some(owner) if owner == uid && matches => own.pods.push(*pod),
             Some(owner) if owner == uid && !leaving => {
-                own.claims.push(owners_patch(pod, set.without_us(pod.object)).into());
+                own.claims.push(set.release(PODS, pod.object));
             }
             None if matches && !leaving && pod.digest.deletion.is_none() => {
-                own.claims.push(owners_patch(pod, set.with_us(pod.object)).into());
+                own.claims.push(set.adopt(PODS, pod.object));
             }
             _ => {}
         }
