@@ -203,14 +203,10 @@ fn count_victims(caches: &Caches, rule: &DeviceTaintRuleSpec) -> usize {
     tainted.flat_map(|claim| users(caches, &claim)).map(|pod| Key::of(&pod.object)).collect::<BTreeSet<_>>().len()
 }
 
-fn wake_claims(claims: &[Cached], wake: &mut Waker<'_>) {
-    wake.all(RESOURCE_CLAIMS, claims);
-}
-
 fn of_slice(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     let tainted = occurrence.after.filter(|slice| mentions(slice, NO_EXECUTE));
     if let Some(ResourceSlice { spec, .. }) = tainted.and_then(|slice| decode::<ResourceSlice>(slice)) {
-        wake_claims(&occurrence.caches.in_pool(&RESOURCE_CLAIMS, &spec.driver, &spec.pool.name), wake);
+        wake.all(RESOURCE_CLAIMS, occurrence.caches.in_pool(&RESOURCE_CLAIMS, &spec.driver, &spec.pool.name));
     }
 }
 
@@ -220,7 +216,7 @@ fn of_rule(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     let [before, after] =
         [occurrence.before, occurrence.after].map(|rule| Some(decode::<DeviceTaintRule>(rule?)?.spec));
     if before != after && after.is_some_and(|rule| rule.taint.effect == NO_EXECUTE) {
-        wake_claims(&occurrence.caches.allocated_resource_claims(), wake);
+        wake.all(RESOURCE_CLAIMS, occurrence.caches.allocated_resource_claims());
     }
 }
 
@@ -230,7 +226,7 @@ fn of_bound_pod(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
         && node_of(before).is_none()
         && node_of(after).is_some()
     {
-        wake_claims(&occurrence.caches.resource_claims_reserved_for(&after.object.header().uid), wake);
+        wake.all(RESOURCE_CLAIMS, occurrence.caches.resource_claims_reserved_for(&after.object.header().uid));
     }
 }
 

@@ -6,6 +6,7 @@
 use apimachinery::cidr::Cidr;
 use client::simulated;
 use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt as _;
 use serde_json::json;
 
 use crate::framework::caches::resources::NODES;
@@ -59,7 +60,7 @@ fn first_free(range: Cidr, prefix: u8, taken: &[Cidr]) -> Option<Cidr> {
 
 fn needs_cidr(node: &Node) -> bool {
     let has = node.spec.as_ref().and_then(|spec| spec.pod_cidr.as_ref()).is_some_and(|cidr| !cidr.is_empty());
-    let is_simulated = node.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(simulated::LABEL));
+    let is_simulated = node.labels().contains_key(simulated::LABEL);
     !has && !is_simulated && node.metadata.deletion_timestamp.is_none()
 }
 

@@ -79,6 +79,20 @@ struct Acting {
     began_at: Option<i64>,
 }
 
+impl Acting {
+    /// Waits until a cache is filled, and for a limited time until it has the revision at which this leader began.
+    async fn await_first_state(&self, resource: &Resource) {
+        let cache = self.caches.of(resource);
+        cache.synced().await;
+        // A first list that ends after the term began may have been read before it.
+        if let Some(revision) = self.began_at
+            && timeout(CATCH_UP, cache.reach(revision)).await.is_err()
+        {
+            tracing::warn!(%resource, "the cache did not catch up in time");
+        }
+    }
+}
+
 /// Runs all controllers until `shutdown`.
 pub async fn run(config: Config, shutdown: CancellationToken) {
     boxed(config, shutdown).await;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use instant_acme::CertificateIdentifier;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
+use kube::ResourceExt as _;
 use rustls::pki_types::CertificateDer;
 use x509_parser::extensions::GeneralName;
 
@@ -47,7 +48,7 @@ impl Leaf {
 
     /// The certificate in a Secret, if it is from this CA.
     pub(super) fn of(secret: &Secret, directory: &str) -> Option<Self> {
-        secret.metadata.annotations.as_ref()?.get(DIRECTORY).filter(|own| *own == directory)?;
+        secret.annotations().get(DIRECTORY).filter(|own| *own == directory)?;
         let data = secret.data.as_ref()?;
         data.get(KEY).filter(|key| !key.0.is_empty())?;
         Self::parse(&data.get(CHAIN)?.0)
@@ -55,9 +56,8 @@ impl Leaf {
 }
 
 pub(crate) fn is_own(secret: &Secret) -> bool {
-    let label = secret.metadata.labels.as_ref().and_then(|labels| labels.get(LABEL));
-    label.is_some_and(|value| value == LABEL_VALUE)
-        && !secret.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(CERT_MANAGER))
+    let label = secret.labels().get(LABEL);
+    label.is_some_and(|value| value == LABEL_VALUE) && !secret.annotations().contains_key(CERT_MANAGER)
 }
 
 /// Puts a certificate into a Secret, and keeps what else that has.

@@ -6,6 +6,7 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::CronJob;
+use kube::ResourceExt as _;
 
 use super::seconds;
 use super::timetable::Timetable;
@@ -56,7 +57,7 @@ fn merge_nearest(spans: &mut Vec<Span>) {
 }
 
 fn spans(cron_job: &CronJob) -> Vec<Span> {
-    let recorded = cron_job.metadata.annotations.as_ref().and_then(|annotations| annotations.get(ANNOTATION));
+    let recorded = cron_job.annotations().get(ANNOTATION);
     let mut spans = Vec::new();
     let mut open_since = created(cron_job);
     for span in recorded.into_iter().flat_map(|text| text.split(',')) {

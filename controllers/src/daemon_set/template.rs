@@ -2,6 +2,7 @@
 
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::core::v1::{NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, Pod, PodSpec};
+use kube::ResourceExt as _;
 
 use super::facts::Facts;
 use super::node::add_tolerations;
@@ -33,7 +34,7 @@ fn pod(facts: &Facts<'_>, create: &Create, names: &mut Names) -> Pod {
     let metadata = template.metadata.get_or_insert_default();
     let labels = metadata.labels.get_or_insert_default();
     labels.insert(REVISION_HASH.to_owned(), facts.hash.clone());
-    let generation = daemon_set.metadata.annotations.as_ref().and_then(|all| all.get(TEMPLATE_GENERATION));
+    let generation = daemon_set.annotations().get(TEMPLATE_GENERATION);
     if let Some(generation) = generation {
         labels.insert(POD_TEMPLATE_GENERATION.to_owned(), generation.clone());
     }

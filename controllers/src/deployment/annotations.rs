@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use apimachinery::collect::CollectMap as _;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, ReplicaSet};
+use kube::ResourceExt as _;
 use serde_json::{Map, Value};
 
 use super::budget::budget;
@@ -41,7 +42,7 @@ pub(super) fn copied(deployment: &Deployment) -> Strings {
 
 /// Those of `wanted` that the replica set lacks, as a patch.
 pub(super) fn missing(replica_set: &ReplicaSet, wanted: &Strings) -> Option<Value> {
-    let present = replica_set.metadata.annotations.clone().unwrap_or_default();
+    let present = replica_set.annotations();
     let missing = wanted.iter().filter(|(name, value)| present.get(*name) != Some(value));
     let missing: Map<String, Value> = missing.map(|(name, value)| (name.clone(), value.as_str().into())).collect();
     (!missing.is_empty()).then_some(Value::Object(missing))
@@ -49,11 +50,11 @@ pub(super) fn missing(replica_set: &ReplicaSet, wanted: &Strings) -> Option<Valu
 
 /// A number in an annotation.
 pub(super) fn number(replica_set: &ReplicaSet, name: &str) -> Option<i32> {
-    replica_set.metadata.annotations.as_ref()?.get(name)?.parse().ok()
+    replica_set.annotations().get(name)?.parse().ok()
 }
 
 /// The revision of a replica set; 0 before it has one.
 pub(super) fn revision(replica_set: &ReplicaSet) -> i64 {
-    let text = replica_set.metadata.annotations.as_ref().and_then(|annotations| annotations.get(REVISION));
+    let text = replica_set.annotations().get(REVISION);
     text.and_then(|text| text.parse().ok()).unwrap_or_default()
 }

@@ -4,6 +4,7 @@ use apimachinery::view::{self, View as _};
 use k8s_openapi::api::apps::v1::{DeploymentSpec, ReplicaSet, ReplicaSetSpec};
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use super::annotations::{self, REVISION, REVISION_HISTORY};
@@ -143,7 +144,7 @@ fn update(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>, new: &ReplicaSet) {
     // A replica set that becomes new again keeps the numbers it had.
     let revision = if next > present {
         if present > 0 {
-            let history = new.metadata.annotations.as_ref().and_then(|all| all.get(REVISION_HISTORY));
+            let history = new.annotations().get(REVISION_HISTORY);
             let history = history.map_or(present.to_string(), |history| format!("{history},{present}"));
             wanted.insert(REVISION_HISTORY.to_owned(), history);
         }

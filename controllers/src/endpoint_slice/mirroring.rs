@@ -9,6 +9,7 @@ use client::Key;
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointSubset, Endpoints, Service};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::ResourceExt as _;
 
 use super::packing::{Group, pack};
 use super::{ENDPOINTS_MANAGED_BY, MANAGED_BY, SERVICE_NAME, delete, write};
@@ -148,7 +149,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
         return None;
     }
     let endpoints: Endpoints = decode(&endpoints)?;
-    let is_lock = endpoints.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(LEADER_LOCK));
+    let is_lock = endpoints.annotations().contains_key(LEADER_LOCK);
     let is_mirrored = !is_lock && endpoints.metadata.deletion_timestamp.is_none();
     Some(reconcile(is_mirrored.then_some(&endpoints), &slices, context.seed))
 }

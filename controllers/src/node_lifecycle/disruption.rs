@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Taint};
+use kube::ResourceExt as _;
 use serde_json::json;
 
 use super::taints;
@@ -156,11 +157,11 @@ fn transition(node: &Node) -> Option<Timestamp> {
 }
 
 fn is_counted(node: &Node) -> bool {
-    node.metadata.labels.as_ref().is_none_or(|labels| !labels.contains_key(EXCLUDED))
+    !node.labels().contains_key(EXCLUDED)
 }
 
 fn zone(node: &Node) -> [&str; 2] {
-    let label = |key: &&str| node.metadata.labels.as_ref()?.get(*key);
+    let label = |key: &&str| node.labels().get(*key);
     [REGION, ZONE].map(|keys| keys.iter().find_map(label).map_or("", String::as_str))
 }
 

@@ -7,6 +7,7 @@ use client::matching::{selects_node, term_matches};
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::{NodeSelector, PersistentVolume, PersistentVolumeClaim, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::ResourceExt as _;
 
 use crate::framework::caches::Caches;
 use crate::framework::caches::resources::NODES;
@@ -45,8 +46,7 @@ pub(super) fn of(caches: &Caches, pod: &Pod) -> Mobility {
 
 /// Whether the next pod of a StatefulSet will have the same name. One whose set is gone, or has released it, still has the label.
 pub(super) fn has_identity(pod: &Pod) -> bool {
-    controller(&pod.metadata, "StatefulSet").is_some()
-        || pod.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(POD_NAME))
+    controller(&pod.metadata, "StatefulSet").is_some() || pod.labels().contains_key(POD_NAME)
 }
 
 fn has_controller(pod: &Pod) -> bool {

@@ -7,7 +7,6 @@ use apimachinery::view::meta::v1::ListMeta;
 use apimachinery::view::{self, UnstructuredList, View as _};
 use apimachinery::{codec::json, percent};
 use client::EventRecorder;
-use client::cache::Key;
 use client::event_recorder::Event;
 use client::kube_client::retry_after;
 use futures_util::stream::{self, StreamExt};
@@ -146,7 +145,7 @@ async fn send(acting: &Acting, action: Action) -> Result<Option<Expected>, Faile
         Action::Create { resource, body } => {
             let path = resource.path(view::metadata(&body).namespace());
             let made = write(client, Method::POST, &path, &body).await?;
-            let key = Key::new(made.namespace.as_deref().unwrap_or_default(), made.name.as_deref().unwrap_or_default());
+            let key = crate::meta::key(&made);
             Ok(revision(&made).map(|what| Expected { resource, key, what }))
         }
         Action::Patch { resource, key, subresource, patch } => {

@@ -8,11 +8,11 @@ use std::time::Duration;
 use client::{EventRecorder, Key};
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared, join_all};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::apply_plan::apply_plan;
 use super::expectations::Expectations;
-use super::{Acting, CATCH_UP, TICK};
+use super::{Acting, TICK};
 use crate::framework::Item;
 use crate::framework::caches::resources::NAMESPACES;
 use crate::framework::plan::Plan;
@@ -53,13 +53,7 @@ pub(super) async fn advance(migration: &'static Migration, acting: &Acting, reco
     }
 
     for resource in migration.resources {
-        let cache = caches.of(resource);
-        cache.synced().await;
-        if let Some(revision) = acting.began_at
-            && timeout(CATCH_UP, cache.reach(revision)).await.is_err()
-        {
-            tracing::warn!(%resource, "the cache did not catch up in time");
-        }
+        acting.await_first_state(resource).await;
     }
 
     let expectations = Expectations::default();

@@ -9,13 +9,13 @@ use client::{EventRecorder, Key, Resource, WorkQueue, panics};
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use tracing::{Instrument as _, Span};
 
+use super::Acting;
 use super::apply_plan::{Failed, apply_plan};
 use super::expectations::Expectations;
 use super::metrics::QueueMetrics;
-use super::{Acting, CATCH_UP};
 use crate::framework::{Context, Controller, Failure, Item};
 
 /// A local cache shows a write within a few milliseconds.
@@ -81,14 +81,7 @@ impl Runner {
     pub(super) async fn run(self) {
         for watch in self.controller.watches {
             if let Some(resource) = &watch.resource {
-                let cache = self.acting.caches.of(resource);
-                cache.synced().await;
-                // A first list that ends after the term began may have been read before it.
-                if let Some(revision) = self.acting.began_at
-                    && timeout(CATCH_UP, cache.reach(revision)).await.is_err()
-                {
-                    tracing::warn!(%resource, "the cache did not catch up in time");
-                }
+                self.acting.await_first_state(resource).await;
             }
         }
         // One more than a namespace can occupy. A controller with a single worker relies on having no other.

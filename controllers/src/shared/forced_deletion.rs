@@ -10,6 +10,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, Pod, PodCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kontiki_api::fence;
+use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use crate::framework::caches::resources::NODES;
@@ -57,7 +58,7 @@ impl Evidence {
 
 /// Whether the pod asks to be fenced.
 pub(crate) fn wants_fence(pod: &Pod) -> bool {
-    let value = pod.metadata.annotations.as_ref().and_then(|all| all.get(fence::ANNOTATION));
+    let value = pod.annotations().get(fence::ANNOTATION);
     value.and_then(|value| fence::parse(value)) == Some(true)
 }
 

@@ -10,6 +10,7 @@ use client::cache::Entry;
 use client::load_balancer::EXCLUDE_LABEL;
 use client::simulated;
 use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt as _;
 
 use super::{Digest, mentions};
 use crate::meta;
@@ -53,7 +54,7 @@ pub(crate) fn node_terms(node: &Node) -> Vec<String> {
     };
     let all = [of_type("ExternalIP"), of_type("InternalIP")].concat();
     let mut terms: Vec<String> = all.iter().map(|address| format!("{NODE_ADDRESS}{address}")).collect();
-    let has_label = |label: &str| node.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(label));
+    let has_label = |label: &str| node.labels().contains_key(label);
     let is_ready = status.conditions.iter().flatten().any(|it| it.type_ == "Ready" && it.status == "True");
     if is_ready && !has_label(EXCLUDE_LABEL) && !has_label(simulated::LABEL) {
         let name = meta::name(node);
