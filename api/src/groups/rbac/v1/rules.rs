@@ -21,8 +21,6 @@ pub(super) const GROUP: &str = "rbac.authorization.k8s.io";
 pub(super) const BASE: Kind =
     Kind { group: GROUP, name_rule: names::path_segment, create_on_update: true, ..Kind::BASE };
 
-/// Columns of roles.
-
 /// What both kinds of binding have in common.
 pub(super) const BINDING: Kind = Kind {
     columns: &[
