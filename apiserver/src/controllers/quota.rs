@@ -3,7 +3,6 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use store::{WatchBatch, WatchItem, WatchRange, WatchStream, watch::Step};
 use tokio::time::sleep;
 
@@ -49,13 +48,7 @@ fn start(server: &Server) -> Result<(WatchStream, BTreeSet<String>)> {
             namespaces.extend(namespace_of(&row.key, &quotas.root));
         }
     }
-    let mut end = ROOT.to_owned().into_bytes();
-    // The root ends with a slash, so the end of its range ends with the byte after it.
-    if let Some(last) = end.last_mut() {
-        *last += 1;
-    }
-    let key = Bytes::from_static(ROOT.as_bytes());
-    let range = WatchRange { key, range_end: end.into(), start_revision: view.revision() + 1, ..WatchRange::default() };
+    let range = WatchRange::prefix(ROOT, view.revision() + 1);
     Ok((server.storage.store().watch(range), namespaces))
 }
 

@@ -42,9 +42,7 @@ pub(crate) async fn run(server: Arc<Server>) {
 /// Returns what has ended the watch.
 async fn follow(storage: &Storage, writer: &Writer) -> store::Error {
     let prefix = revocation::NODES;
-    let range_end = format!("{}0", prefix.trim_end_matches('/'));
-    let range = WatchRange { key: prefix.into(), range_end: range_end.into(), ..WatchRange::default() };
-    let mut changes = storage.store().watch(range);
+    let mut changes = storage.store().watch(WatchRange::prefix(prefix, 0));
     // The rows to look at, and how many more times.
     let mut due: BTreeMap<Bytes, u32> = match storage.view().prefix(prefix.as_bytes(), b"", usize::MAX, 0) {
         Ok(page) => page.kvs.into_iter().map(|row| (row.key, LOOKS_AT_START)).collect_map(),

@@ -11,7 +11,6 @@ use std::{
 };
 
 use apimachinery::stored::StoredObject;
-use bytes::Bytes;
 use parking_lot::Mutex;
 use store::{WatchBatch, WatchItem, WatchRange, WatchStream, mvccpb::KeyValue, watch::Step};
 use tokio::{
@@ -264,20 +263,8 @@ impl Hub {
     }
 
     fn rows(&self, start_revision: i64) -> WatchStream {
-        let key = Bytes::copy_from_slice(self.resource.root.as_bytes());
-        let mut end = self.resource.root.clone().into_bytes();
-        // The root ends with a slash, so the end of its range ends with the byte after it.
-        if let Some(last) = end.last_mut() {
-            *last += 1;
-        }
-        let range = WatchRange {
-            key,
-            range_end: end.into(),
-            start_revision,
-            progress: Some(Duration::from_secs(5)),
-            ..WatchRange::default()
-        };
-        self.storage.store().watch(range)
+        let range = WatchRange::prefix(&self.resource.root, start_revision);
+        self.storage.store().watch(WatchRange { progress: Some(Duration::from_secs(5)), ..range })
     }
 
     fn events(&self, batch: &WatchBatch) -> Vec<Arc<Event>> {

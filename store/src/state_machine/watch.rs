@@ -51,6 +51,14 @@ pub struct WatchRange {
     pub progress: Option<Duration>,
 }
 
+impl WatchRange {
+    /// Every change of the keys that begin with `prefix`, from `start_revision` on.
+    pub fn prefix(prefix: &str, start_revision: i64) -> Self {
+        let range_end = KeyRange::prefix(prefix.as_bytes()).requested_end();
+        Self { key: prefix.to_owned().into(), range_end, start_revision, ..Self::default() }
+    }
+}
+
 /// Events of one revision, or of several whole ones.
 #[derive(Debug, Clone)]
 pub struct WatchBatch {

@@ -124,11 +124,8 @@ impl Peers {
 
     /// Closes connections as revocations arrive, until the store stops.
     pub(crate) async fn follow_revocations(&self) {
-        let prefix = revocation::PREFIX;
-        let range_end = format!("{}0", prefix.trim_end_matches('/'));
-        let range = WatchRange { key: prefix.into(), range_end: range_end.into(), ..WatchRange::default() };
         loop {
-            let mut changes = self.store.watch(range.clone());
+            let mut changes = self.store.watch(WatchRange::prefix(revocation::PREFIX, 0));
             loop {
                 self.close_refused();
                 match changes.next().await {

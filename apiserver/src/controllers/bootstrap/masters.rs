@@ -16,7 +16,6 @@ use super::{changes::Changes, writer::Writer};
 use crate::{request::withdrawal, server::Server};
 
 const PREFIX: &str = "/kontiki/masters/";
-const PREFIX_END: &str = "/kontiki/masters0";
 /// A master that is silent for so long is no endpoint any more.
 const LIFETIME_SECONDS: i64 = 10;
 const RENEW: Duration = Duration::from_secs(3);
@@ -101,10 +100,7 @@ async fn renew(server: &Server, lease: Option<i64>) -> Result<i64, store::Error>
 pub(super) async fn keep_endpoints(writer: &Writer, server: &Server) {
     let store = server.storage.store();
     loop {
-        let start_revision = store.view().revision() + 1;
-        let range =
-            WatchRange { key: PREFIX.into(), range_end: PREFIX_END.into(), start_revision, ..WatchRange::default() };
-        let mut changes = store.watch(range);
+        let mut changes = store.watch(WatchRange::prefix(PREFIX, store.view().revision() + 1));
         let by_port = published(server);
         let objects = slices(&by_port).into_iter().chain([endpoints(&by_port)]);
         let edits = Changes::of_keys(server, objects.filter_map(|object| writer.key(&object)));

@@ -136,13 +136,9 @@ impl Index {
     }
 
     async fn build(&self) -> Option<Built> {
-        let root = self.resource.root.as_bytes();
-        let page = self.storage.view().prefix(root, b"", usize::MAX, 0).ok()?;
-        // The root ends with a slash, so the end of its range ends with the byte after it.
-        let mut end = root.to_vec();
-        *end.last_mut()? += 1;
-        let (key, start_revision) = (Bytes::copy_from_slice(root), page.revision + 1);
-        let range = WatchRange { key, range_end: end.into(), start_revision, ..WatchRange::default() };
+        let root = &self.resource.root;
+        let page = self.storage.view().prefix(root.as_bytes(), b"", usize::MAX, 0).ok()?;
+        let range = WatchRange::prefix(root, page.revision + 1);
         let keys = Keys { since: page.revision, ..Keys::default() };
         let mut built = Built { keys, changes: self.storage.store().watch(range) };
         for (count, row) in (1_usize..).zip(page.kvs) {
