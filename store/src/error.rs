@@ -99,96 +99,79 @@ pub enum Error {
     Internal(String),
 }
 
-impl Error {
-    /// The stable number of the kind, and the gRPC code its clients expect.
-    fn kind(&self) -> (u32, Code) {
-        match self {
-            Self::EmptyKey => (1, Code::InvalidArgument),
-            Self::KeyNotFound => (2, Code::InvalidArgument),
-            Self::ValueProvided => (3, Code::InvalidArgument),
-            Self::LeaseProvided => (4, Code::InvalidArgument),
-            Self::TooManyOps => (5, Code::InvalidArgument),
-            Self::DuplicateKey => (6, Code::InvalidArgument),
-            Self::InvalidSortOption => (7, Code::InvalidArgument),
-            Self::RequestTooLarge => (8, Code::InvalidArgument),
-            Self::TooManyRequests => (9, Code::ResourceExhausted),
-            Self::Compacted { .. } => (10, Code::OutOfRange),
-            Self::FutureRevision => (11, Code::OutOfRange),
-            Self::NoSpace => (12, Code::ResourceExhausted),
-            Self::LeaseNotFound => (13, Code::NotFound),
-            Self::LeaseExists => (14, Code::FailedPrecondition),
-            Self::LeaseTtlTooLarge => (15, Code::OutOfRange),
-            Self::WatchCanceled => (16, Code::Cancelled),
-            Self::MemberExists => (17, Code::FailedPrecondition),
-            Self::PeerUrlExists => (18, Code::FailedPrecondition),
-            Self::NotEnoughStartedMembers => (19, Code::FailedPrecondition),
-            Self::BadMemberUrls => (20, Code::InvalidArgument),
-            Self::MemberNotFound => (21, Code::NotFound),
-            Self::MemberNotLearner => (22, Code::FailedPrecondition),
-            Self::LearnerNotReady => (23, Code::FailedPrecondition),
-            Self::TooManyLearners => (24, Code::FailedPrecondition),
-            Self::NoLeader => (25, Code::Unavailable),
-            Self::NotLeader => (26, Code::FailedPrecondition),
-            Self::LeaderChanged => (27, Code::Unavailable),
-            Self::BadLeaderTransferee => (28, Code::FailedPrecondition),
-            Self::Stopped => (29, Code::Unavailable),
-            Self::Timeout => (30, Code::Unavailable),
-            Self::Unhealthy => (31, Code::Unavailable),
-            Self::Corrupt => (32, Code::DataLoss),
-            Self::NotSupportedForLearner => (33, Code::FailedPrecondition),
-            Self::Fenced { .. } => (34, Code::FailedPrecondition),
-            Self::AnswerForgotten => (35, Code::Unavailable),
-            Self::Invalid(_) => (36, Code::InvalidArgument),
-            Self::Internal(_) => (37, Code::Internal),
-            Self::AnswerTooLong => (38, Code::ResourceExhausted),
-            Self::EvenVoters => (39, Code::FailedPrecondition),
+/// Gives each kind of error its number and its gRPC code. Kinds that carry nothing come first.
+macro_rules! kinds {
+    (
+        plain { $($plain:ident => ($number:literal, $code:ident),)* }
+        carrying { $($carrying:ident => ($carrying_number:literal, $carrying_code:ident),)* }
+    ) => {
+        impl Error {
+            /// The stable number of the kind, and the gRPC code its clients expect.
+            fn kind(&self) -> (u32, Code) {
+                match self {
+                    $(Self::$plain => ($number, Code::$code),)*
+                    $(Self::$carrying { .. } => ($carrying_number, Code::$carrying_code),)*
+                }
+            }
         }
-    }
 
+        /// One of each kind that carries nothing.
+        const PLAIN: &[Error] = &[$(Error::$plain),*];
+    };
+}
+
+kinds! {
+    plain {
+        EmptyKey => (1, InvalidArgument),
+        KeyNotFound => (2, InvalidArgument),
+        ValueProvided => (3, InvalidArgument),
+        LeaseProvided => (4, InvalidArgument),
+        TooManyOps => (5, InvalidArgument),
+        DuplicateKey => (6, InvalidArgument),
+        InvalidSortOption => (7, InvalidArgument),
+        RequestTooLarge => (8, InvalidArgument),
+        TooManyRequests => (9, ResourceExhausted),
+        FutureRevision => (11, OutOfRange),
+        NoSpace => (12, ResourceExhausted),
+        LeaseNotFound => (13, NotFound),
+        LeaseExists => (14, FailedPrecondition),
+        LeaseTtlTooLarge => (15, OutOfRange),
+        WatchCanceled => (16, Cancelled),
+        MemberExists => (17, FailedPrecondition),
+        PeerUrlExists => (18, FailedPrecondition),
+        NotEnoughStartedMembers => (19, FailedPrecondition),
+        BadMemberUrls => (20, InvalidArgument),
+        MemberNotFound => (21, NotFound),
+        MemberNotLearner => (22, FailedPrecondition),
+        LearnerNotReady => (23, FailedPrecondition),
+        TooManyLearners => (24, FailedPrecondition),
+        NoLeader => (25, Unavailable),
+        NotLeader => (26, FailedPrecondition),
+        LeaderChanged => (27, Unavailable),
+        BadLeaderTransferee => (28, FailedPrecondition),
+        Stopped => (29, Unavailable),
+        Timeout => (30, Unavailable),
+        Unhealthy => (31, Unavailable),
+        Corrupt => (32, DataLoss),
+        NotSupportedForLearner => (33, FailedPrecondition),
+        AnswerForgotten => (35, Unavailable),
+        AnswerTooLong => (38, ResourceExhausted),
+        EvenVoters => (39, FailedPrecondition),
+    }
+    carrying {
+        Compacted => (10, OutOfRange),
+        Fenced => (34, FailedPrecondition),
+        Invalid => (36, InvalidArgument),
+        Internal => (37, Internal),
+    }
+}
+
+impl Error {
     /// The gRPC code a client of the etcd API sees.
     pub fn code(&self) -> Code {
         self.kind().1
     }
 }
-
-/// One of each kind that carries nothing, in the order of their numbers.
-const PLAIN: &[Error] = &[
-    Error::EmptyKey,
-    Error::KeyNotFound,
-    Error::ValueProvided,
-    Error::LeaseProvided,
-    Error::TooManyOps,
-    Error::DuplicateKey,
-    Error::InvalidSortOption,
-    Error::RequestTooLarge,
-    Error::TooManyRequests,
-    Error::FutureRevision,
-    Error::NoSpace,
-    Error::LeaseNotFound,
-    Error::LeaseExists,
-    Error::LeaseTtlTooLarge,
-    Error::WatchCanceled,
-    Error::MemberExists,
-    Error::PeerUrlExists,
-    Error::NotEnoughStartedMembers,
-    Error::BadMemberUrls,
-    Error::MemberNotFound,
-    Error::MemberNotLearner,
-    Error::LearnerNotReady,
-    Error::TooManyLearners,
-    Error::NoLeader,
-    Error::NotLeader,
-    Error::LeaderChanged,
-    Error::BadLeaderTransferee,
-    Error::Stopped,
-    Error::Timeout,
-    Error::Unhealthy,
-    Error::Corrupt,
-    Error::NotSupportedForLearner,
-    Error::AnswerForgotten,
-    Error::AnswerTooLong,
-    Error::EvenVoters,
-];
 
 impl From<Error> for Status {
     fn from(error: Error) -> Self {
