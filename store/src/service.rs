@@ -19,7 +19,7 @@ mod request_id;
 mod snapshot;
 mod watch;
 
-use futures_util::FutureExt as _;
+use futures_util::{FutureExt as _, stream::BoxStream};
 use proto::{
     etcdserverpb::{
         auth_server::AuthServer, cluster_server::ClusterServer, lease_server::LeaseServer,
@@ -29,7 +29,7 @@ use proto::{
     v3electionpb::election_server::ElectionServer,
     v3lockpb::lock_server::LockServer,
 };
-use tonic::Response;
+use tonic::{Response, Status};
 
 pub(crate) use self::calls::Calls;
 use self::{calls::Call, watch::WatchServer};
@@ -50,6 +50,11 @@ pub const IMPAIRMENTS: &str = "kontiki-impairments";
 pub const SNAPSHOT_UP_TO_DATE: &str = "kontiki-snapshot-up-to-date";
 /// A request and what gRPC puts around it, as etcd allows.
 const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_MAX + 512 * 1024;
+
+/// The outcome of a gRPC call.
+pub(crate) type Reply<T> = Result<Response<T>, Status>;
+/// The messages of a gRPC call that answers with a stream.
+pub(crate) type Replies<T> = BoxStream<'static, Result<T, Status>>;
 
 /// All services, for one port.
 pub(crate) fn routes(store: &Store) -> Routes {

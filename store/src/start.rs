@@ -128,7 +128,7 @@ async fn start_in(config: Config, env: Env, features: Features) -> Result<Store,
     inner.replica.spawn(channels.batches.run(inner.replica.raft.clone()));
     inner.replica.spawn(channels.deferred.run(Arc::downgrade(&inner.replica)));
     spawn_tasks(&inner, channels.leadership, channels.rounds, channels.closed);
-    let raft = RaftServer::new(Server::new(inner.clone()))
+    let raft = RaftServer::new(Server { store: inner.clone() })
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
     let routes = tonic::service::Routes::new(raft).add_service(ReadsServer::new(ReadService(inner.replica.clone())));

@@ -3,13 +3,12 @@
 use std::{
     collections::VecDeque,
     io,
-    pin::Pin,
     sync::{Arc, Weak},
     time::Duration,
 };
 
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt, TryStreamExt as _, future, stream};
+use futures_util::{StreamExt, TryStreamExt as _, future, stream};
 use openraft::{
     Snapshot,
     raft::{AppendEntriesRequest, TransferLeaderRequest},
@@ -37,6 +36,7 @@ use crate::{
         state_machine::SnapshotData,
         type_config::{Types, Vote},
     },
+    service::{Replies, Reply},
 };
 
 /// Messages with one member's proposals under way at once; more wait in the stream.
@@ -47,36 +47,31 @@ const FLUSH_HANGS: Duration = Duration::from_millis(500);
 /// Between two looks at a disk that hangs.
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
-type Out<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
-
 /// The service of one member.
 pub(crate) struct Server {
-    store: Arc<Inner>,
+    pub(crate) store: Arc<Inner>,
 }
 
 impl Server {
-    pub(crate) fn new(store: Arc<Inner>) -> Self {
-        Self { store }
-    }
-
     async fn answer_call(&self, sender: u64, Frame { kind, body }: Frame) -> Result<Frame, Status> {
-        let raft = &self.store.replica.raft;
+        let Inner { replica, persistence, .. } = &*self.store;
+        let raft = &replica.raft;
         let answer = match CallKind::from_number(kind) {
             Some(CallKind::Vote) => {
                 let question: VoteMessage = decode(&body)?;
                 check_speaker(&question.vote, sender)?;
-                let own = log_storage::vote(&self.store.replica.wal);
+                let own = log_storage::vote(&replica.wal);
                 let answer = raft.vote(question.into_request(own)).await.map_err(unavailable)?;
                 if answer.vote_granted {
-                    self.store.replica.election.voted();
-                    self.store.replica.peers.quorum.voted();
+                    replica.election.voted();
+                    replica.peers.quorum.voted();
                 }
                 encode(&answer)?
             }
             Some(CallKind::PreVote) => {
                 let question: VoteMessage = decode(&body)?;
                 check_speaker(&question.vote, sender)?;
-                if self.store.replica.shuns(sender) {
+                if replica.shuns(sender) {
                     return Err(unavailable("the candidate is impaired"));
                 }
                 encode(&raft.pre_vote(question.into_request(None)).await.map_err(unavailable)?)?
@@ -84,38 +79,38 @@ impl Server {
             Some(CallKind::TransferLeader) => {
                 let question: TransferLeaderRequest<Types> = decode(&body)?;
                 check_speaker(question.from_leader(), sender)?;
-                if *question.to_node_id() == self.store.replica.id() {
-                    self.store.replica.accepts_leadership()?;
+                if *question.to_node_id() == replica.id() {
+                    replica.accepts_leadership()?;
                 }
                 // It waits for this member's disk, for as long as the member's clock allows.
-                let clock = self.store.replica.peers.latency.clock.clone();
+                let clock = replica.peers.latency.clock.clone();
                 let answer = clock.scope(raft.handle_transfer_leader(question)).await;
                 encode(&answer.map_err(unavailable)?)?
             }
             Some(CallKind::Hello) => {
-                self.store.replica.peers.hear(sender, std::str::from_utf8(&body).map_err(invalid)?);
+                replica.peers.hear(sender, std::str::from_utf8(&body).map_err(invalid)?);
                 // Who probes is there, and need not wait for the next attempt to reach it.
                 raft.trigger().reset_backoff([sender]).await.map_err(unavailable)?;
                 Bytes::new()
             }
-            Some(CallKind::Probe) if body.is_empty() => encode(&self.store.replica.probe_response())?,
+            Some(CallKind::Probe) if body.is_empty() => encode(&replica.probe_response())?,
             Some(CallKind::Probe) => body,
             Some(CallKind::HashCheck) => {
                 let question = HashCheck::decode(body).map_err(invalid)?;
-                self.store.replica.state.noted_at(question.index).encode_to_vec().into()
+                replica.state.noted_at(question.index).encode_to_vec().into()
             }
             Some(CallKind::SnapshotProgress) => {
                 let question: SnapshotHeader = decode(&body)?;
-                encode(&self.store.persistence.pieces_received(question.transfer()).await)?
+                encode(&persistence.pieces_received(question.transfer()).await)?
             }
-            Some(CallKind::FeatureLevel) => encode(&self.store.replica.features.level)?,
+            Some(CallKind::FeatureLevel) => encode(&replica.features.level)?,
             Some(CallKind::Defer) => {
                 let DeferRequest { term, puts } = DeferRequest::decode(body).map_err(invalid)?;
-                let kept = self.store.replica.keep_deferred(Some(Witness { id: sender, term }), &puts).await;
+                let kept = replica.keep_deferred(Some(Witness { id: sender, term }), &puts).await;
                 kept.unwrap_or_default().encode_to_vec().into()
             }
             Some(CallKind::FlushDeferred) => {
-                self.store.replica.write_deferred(Flush::of(&body)).await?;
+                replica.write_deferred(Flush::of(&body)).await?;
                 Bytes::new()
             }
             Some(CallKind::Append | CallKind::Commit | CallKind::AppendWithoutQuorum) | None => {
@@ -197,10 +192,10 @@ async fn unless_disk_hangs<T>(replica: Weak<Replica>, response: T) -> T {
 
 #[tonic::async_trait]
 impl raft_server::Raft for Server {
-    type AppendStream = Out<Frame>;
-    type ForwardStream = Out<ForwardResponse>;
+    type AppendStream = Replies<Frame>;
+    type ForwardStream = Replies<ForwardResponse>;
 
-    async fn append(&self, request: Request<Streaming<Frame>>) -> Result<Response<Out<Frame>>, Status> {
+    async fn append(&self, request: Request<Streaming<Frame>>) -> Reply<Replies<Frame>> {
         let sender = sender(&request)?;
         let replica = Arc::downgrade(&self.store.replica);
         let mut fingerprints =
@@ -245,20 +240,17 @@ impl raft_server::Raft for Server {
         Ok(Response::new(Box::pin(answers.chain(refusal))))
     }
 
-    async fn call(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
+    async fn call(&self, request: Request<Frame>) -> Reply<Frame> {
         let sender = sender(&request)?;
         self.answer_call(sender, request.into_inner()).instrument(peers::span(sender)).await.map(Response::new)
     }
 
-    async fn install_snapshot(&self, request: Request<Streaming<SnapshotChunk>>) -> Result<Response<Frame>, Status> {
+    async fn install_snapshot(&self, request: Request<Streaming<SnapshotChunk>>) -> Reply<Frame> {
         let sender = sender(&request)?;
         self.receive_snapshot(sender, request.into_inner()).instrument(peers::span(sender)).await.map(Response::new)
     }
 
-    async fn forward(
-        &self,
-        request: Request<Streaming<ForwardRequest>>,
-    ) -> Result<Response<Out<ForwardResponse>>, Status> {
+    async fn forward(&self, request: Request<Streaming<ForwardRequest>>) -> Reply<Replies<ForwardResponse>> {
         let sender = sender(&request)?;
         let store = self.store.clone();
         let answers = request
@@ -273,18 +265,18 @@ impl raft_server::Raft for Server {
         Ok(Response::new(Box::pin(answers)))
     }
 
-    async fn read_index(&self, request: Request<ReadIndexRequest>) -> Result<Response<ReadIndexResponse>, Status> {
+    async fn read_index(&self, request: Request<ReadIndexRequest>) -> Reply<ReadIndexResponse> {
         let witness = Witness { id: sender(&request)?, term: request.into_inner().term };
         self.store.replica.peers.asks(witness.id);
         Ok(Response::new(self.store.replica.read_index_for(witness).await?))
     }
 
-    async fn keep_alive(&self, request: Request<KeepAliveRequest>) -> Result<Response<KeepAliveResponse>, Status> {
+    async fn keep_alive(&self, request: Request<KeepAliveRequest>) -> Reply<KeepAliveResponse> {
         sender(&request)?;
         Ok(Response::new(self.store.cluster.lessor.leader_keep_alive(request.into_inner().id).await?))
     }
 
-    async fn manage(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
+    async fn manage(&self, request: Request<Frame>) -> Reply<Frame> {
         let span = peers::span(sender(&request)?);
         let Frame { kind, body } = request.into_inner();
         let answer = self.store.cluster.leader_manage(decode(&body)?).instrument(span).await;

@@ -9,9 +9,9 @@ use std::{
 use proto::{
     etcdserverpb::{
         CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, LeaseGrantRequest,
-        LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseRevokeResponse, LeaseStatus,
-        LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
-        ResponseHeader, TxnRequest, TxnResponse,
+        LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse,
+        LeaseStatus, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, PutRequest, PutResponse, RangeRequest,
+        RangeResponse, ResponseHeader, TxnRequest, TxnResponse,
     },
     raftpb::{CommandResponse, command, command_response},
 };
@@ -44,12 +44,12 @@ pub struct Store {
     pub(crate) inner: Arc<Inner>,
 }
 
-/// Takes the expected kind of answer out of a response.
-macro_rules! answer {
-    ($response:expr, $kind:ident) => {
-        match $response {
-            CommandResponse { body: Some(command_response::Body::$kind(answer)) } => Ok(answer),
-            other => Err(Error::Internal(format!("a response of the wrong kind: {other:?}"))),
+/// Proposes a command of one kind, and takes the answer of that kind out of the response. Errors return from the caller.
+macro_rules! propose {
+    ($store:ident, $kind:ident($request:expr), $proposal:expr) => {
+        match $store.inner.replica.propose(command::Body::$kind($request), $proposal).await? {
+            CommandResponse { body: Some(command_response::Body::$kind(answer)) } => answer,
+            other => return Err(Error::Internal(format!("a response of the wrong kind: {other:?}"))),
         }
     };
 }
@@ -87,7 +87,7 @@ impl Store {
 
     /// Writes what this member has to a file: all of it, durably, or nothing. Blocks.
     pub fn save_snapshot(&self, file: &Path) -> std::io::Result<u64> {
-        self.inner.replica.check_sound().map_err(std::io::Error::other)?;
+        self.check_sound().map_err(std::io::Error::other)?;
         let Config { cluster_id, member_id, .. } = self.inner.replica.config;
         crate::storage::snapshot::save(
             &*self.inner.replica.env.disk,
@@ -100,7 +100,7 @@ impl Store {
     /// Reads keys; linearizable unless the request says serializable.
     pub async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Error> {
         validate_range(&request)?;
-        self.inner.replica.check_sound()?;
+        self.check_sound()?;
         if !request.serializable {
             self.inner.replica.read_barrier(TIMEOUT).await?;
         }
@@ -127,7 +127,7 @@ impl Store {
     pub async fn txn(&self, request: TxnRequest, proposal: Proposal) -> Result<TxnResponse, Error> {
         let mut response = if is_read_only(&request) {
             validate_txn(&request)?;
-            self.inner.replica.check_sound()?;
+            self.check_sound()?;
             if !is_serializable(&request) {
                 self.inner.replica.read_barrier(proposal.timeout).await?;
             }
@@ -136,7 +136,7 @@ impl Store {
             self.inner.replica.state.operations().count_txn(&response);
             response
         } else {
-            answer!(self.inner.replica.propose(command::Body::Txn(request), proposal).await?, Txn)?
+            propose!(self, Txn(request), proposal)
         };
         self.sign(&mut response.header);
         Ok(response)
@@ -144,7 +144,7 @@ impl Store {
 
     /// Writes one key.
     pub async fn put(&self, request: PutRequest, proposal: Proposal) -> Result<PutResponse, Error> {
-        let mut response = answer!(self.inner.replica.propose(command::Body::Put(request), proposal).await?, Put)?;
+        let mut response = propose!(self, Put(request), proposal);
         self.sign(&mut response.header);
         Ok(response)
     }
@@ -155,8 +155,7 @@ impl Store {
         request: DeleteRangeRequest,
         proposal: Proposal,
     ) -> Result<DeleteRangeResponse, Error> {
-        let mut response =
-            answer!(self.inner.replica.propose(command::Body::DeleteRange(request), proposal).await?, DeleteRange)?;
+        let mut response = propose!(self, DeleteRange(request), proposal);
         self.sign(&mut response.header);
         Ok(response)
     }
@@ -165,8 +164,7 @@ impl Store {
     /// left goes step by step with the commands that follow.
     pub async fn compact(&self, request: CompactionRequest) -> Result<CompactionResponse, Error> {
         let physical = request.physical;
-        let body = command::Body::Compaction(request);
-        let mut response = answer!(self.inner.replica.propose(body, Proposal::default()).await?, Compaction)?;
+        let mut response = propose!(self, Compaction(request), Proposal::default());
         if physical {
             forget_compacted(&self.inner.replica).await?;
         }
@@ -179,16 +177,14 @@ impl Store {
         if request.id == 0 {
             request.id = i64::try_from(self.inner.replica.env.identifier() >> 1).unwrap_or(1).max(1);
         }
-        let body = command::Body::LeaseGrant(request);
-        let mut response = answer!(self.inner.replica.propose(body, Proposal::default()).await?, LeaseGrant)?;
+        let mut response = propose!(self, LeaseGrant(request), Proposal::default());
         self.sign(&mut response.header);
         Ok(response)
     }
 
     /// Ends a lease, and deletes its keys.
     pub async fn lease_revoke(&self, id: i64) -> Result<LeaseRevokeResponse, Error> {
-        let body = command::Body::LeaseRevoke(proto::etcdserverpb::LeaseRevokeRequest { id });
-        let mut response = answer!(self.inner.replica.propose(body, Proposal::default()).await?, LeaseRevoke)?;
+        let mut response = propose!(self, LeaseRevoke(LeaseRevokeRequest { id }), Proposal::default());
         self.sign(&mut response.header);
         Ok(response)
     }

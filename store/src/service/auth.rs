@@ -15,7 +15,7 @@ use proto::etcdserverpb::{
 };
 use tonic::{Request, Response, Status};
 
-use super::Service;
+use super::{Reply, Service};
 
 /// The revision of an etcd's users that were never changed.
 const AUTH_REVISION: u64 = 1;
@@ -40,89 +40,83 @@ fn no_role() -> Status {
 
 #[tonic::async_trait]
 impl Auth for Service {
-    async fn auth_enable(&self, _: Request<AuthEnableRequest>) -> Result<Response<AuthEnableResponse>, Status> {
+    async fn auth_enable(&self, _: Request<AuthEnableRequest>) -> Reply<AuthEnableResponse> {
         Err(not_offered())
     }
 
     /// It is off already.
-    async fn auth_disable(&self, _: Request<AuthDisableRequest>) -> Result<Response<AuthDisableResponse>, Status> {
+    async fn auth_disable(&self, _: Request<AuthDisableRequest>) -> Reply<AuthDisableResponse> {
         Ok(Response::new(AuthDisableResponse { header: Some(self.store.header()) }))
     }
 
-    async fn auth_status(&self, _: Request<AuthStatusRequest>) -> Result<Response<AuthStatusResponse>, Status> {
+    async fn auth_status(&self, _: Request<AuthStatusRequest>) -> Reply<AuthStatusResponse> {
         let header = Some(self.store.header());
         Ok(Response::new(AuthStatusResponse { header, enabled: false, auth_revision: AUTH_REVISION }))
     }
 
     /// A client with a name and a password goes on without them when it is told so.
-    async fn authenticate(&self, _: Request<AuthenticateRequest>) -> Result<Response<AuthenticateResponse>, Status> {
+    async fn authenticate(&self, _: Request<AuthenticateRequest>) -> Reply<AuthenticateResponse> {
         Err(not_enabled())
     }
 
-    async fn user_add(&self, _: Request<AuthUserAddRequest>) -> Result<Response<AuthUserAddResponse>, Status> {
+    async fn user_add(&self, _: Request<AuthUserAddRequest>) -> Reply<AuthUserAddResponse> {
         Err(not_offered())
     }
 
-    async fn user_get(&self, _: Request<AuthUserGetRequest>) -> Result<Response<AuthUserGetResponse>, Status> {
+    async fn user_get(&self, _: Request<AuthUserGetRequest>) -> Reply<AuthUserGetResponse> {
         Err(no_user())
     }
 
-    async fn user_list(&self, _: Request<AuthUserListRequest>) -> Result<Response<AuthUserListResponse>, Status> {
+    async fn user_list(&self, _: Request<AuthUserListRequest>) -> Reply<AuthUserListResponse> {
         Ok(Response::new(AuthUserListResponse { header: Some(self.store.header()), users: Vec::new() }))
     }
 
-    async fn user_delete(&self, _: Request<AuthUserDeleteRequest>) -> Result<Response<AuthUserDeleteResponse>, Status> {
+    async fn user_delete(&self, _: Request<AuthUserDeleteRequest>) -> Reply<AuthUserDeleteResponse> {
         Err(no_user())
     }
 
     async fn user_change_password(
         &self,
         _: Request<AuthUserChangePasswordRequest>,
-    ) -> Result<Response<AuthUserChangePasswordResponse>, Status> {
+    ) -> Reply<AuthUserChangePasswordResponse> {
         Err(no_user())
     }
 
-    async fn user_grant_role(
-        &self,
-        _: Request<AuthUserGrantRoleRequest>,
-    ) -> Result<Response<AuthUserGrantRoleResponse>, Status> {
+    async fn user_grant_role(&self, _: Request<AuthUserGrantRoleRequest>) -> Reply<AuthUserGrantRoleResponse> {
         Err(no_user())
     }
 
-    async fn user_revoke_role(
-        &self,
-        _: Request<AuthUserRevokeRoleRequest>,
-    ) -> Result<Response<AuthUserRevokeRoleResponse>, Status> {
+    async fn user_revoke_role(&self, _: Request<AuthUserRevokeRoleRequest>) -> Reply<AuthUserRevokeRoleResponse> {
         Err(no_user())
     }
 
-    async fn role_add(&self, _: Request<AuthRoleAddRequest>) -> Result<Response<AuthRoleAddResponse>, Status> {
+    async fn role_add(&self, _: Request<AuthRoleAddRequest>) -> Reply<AuthRoleAddResponse> {
         Err(not_offered())
     }
 
-    async fn role_get(&self, _: Request<AuthRoleGetRequest>) -> Result<Response<AuthRoleGetResponse>, Status> {
+    async fn role_get(&self, _: Request<AuthRoleGetRequest>) -> Reply<AuthRoleGetResponse> {
         Err(no_role())
     }
 
-    async fn role_list(&self, _: Request<AuthRoleListRequest>) -> Result<Response<AuthRoleListResponse>, Status> {
+    async fn role_list(&self, _: Request<AuthRoleListRequest>) -> Reply<AuthRoleListResponse> {
         Ok(Response::new(AuthRoleListResponse { header: Some(self.store.header()), roles: Vec::new() }))
     }
 
-    async fn role_delete(&self, _: Request<AuthRoleDeleteRequest>) -> Result<Response<AuthRoleDeleteResponse>, Status> {
+    async fn role_delete(&self, _: Request<AuthRoleDeleteRequest>) -> Reply<AuthRoleDeleteResponse> {
         Err(no_role())
     }
 
     async fn role_grant_permission(
         &self,
         _: Request<AuthRoleGrantPermissionRequest>,
-    ) -> Result<Response<AuthRoleGrantPermissionResponse>, Status> {
+    ) -> Reply<AuthRoleGrantPermissionResponse> {
         Err(no_role())
     }
 
     async fn role_revoke_permission(
         &self,
         _: Request<AuthRoleRevokePermissionRequest>,
-    ) -> Result<Response<AuthRoleRevokePermissionResponse>, Status> {
+    ) -> Reply<AuthRoleRevokePermissionResponse> {
         Err(no_role())
     }
 }

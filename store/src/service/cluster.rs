@@ -6,9 +6,9 @@ use proto::etcdserverpb::{
     MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse, MemberUpdateRequest, MemberUpdateResponse,
     cluster_server::Cluster,
 };
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
 
-use super::Service;
+use super::{Reply, Service};
 use crate::{error::Error, membership, raft::type_config::MemberInfo};
 
 impl Service {
@@ -35,7 +35,7 @@ fn reported_members(membership: &openraft::Membership<u64, MemberInfo>) -> Vec<M
 #[tonic::async_trait]
 impl Cluster for Service {
     /// Adds a learner. It gets its vote when it has caught up, whatever the request says.
-    async fn member_add(&self, request: Request<MemberAddRequest>) -> Result<Response<MemberAddResponse>, Status> {
+    async fn member_add(&self, request: Request<MemberAddRequest>) -> Reply<MemberAddResponse> {
         let peer_urls = request.into_inner().peer_urls;
         check_urls(&peer_urls)?;
         let id = self.store.inner.replica.env.identifier();
@@ -45,10 +45,7 @@ impl Cluster for Service {
         Ok(Response::new(MemberAddResponse { header: Some(self.store.header()), member: Some(member), members }))
     }
 
-    async fn member_remove(
-        &self,
-        request: Request<MemberRemoveRequest>,
-    ) -> Result<Response<MemberRemoveResponse>, Status> {
+    async fn member_remove(&self, request: Request<MemberRemoveRequest>) -> Reply<MemberRemoveResponse> {
         let id = request.into_inner().id;
         self.store.member_remove(id).await?;
         // A member that removes itself still finds itself in its list.
@@ -57,10 +54,7 @@ impl Cluster for Service {
         Ok(Response::new(MemberRemoveResponse { header: Some(self.store.header()), members }))
     }
 
-    async fn member_update(
-        &self,
-        request: Request<MemberUpdateRequest>,
-    ) -> Result<Response<MemberUpdateResponse>, Status> {
+    async fn member_update(&self, request: Request<MemberUpdateRequest>) -> Reply<MemberUpdateResponse> {
         let MemberUpdateRequest { id, peer_urls } = request.into_inner();
         check_urls(&peer_urls)?;
         let others = self.store.members().into_iter().filter(|member| member.id != id);
@@ -72,17 +66,14 @@ impl Cluster for Service {
         Ok(Response::new(MemberUpdateResponse { header: Some(self.store.header()), members }))
     }
 
-    async fn member_list(&self, request: Request<MemberListRequest>) -> Result<Response<MemberListResponse>, Status> {
+    async fn member_list(&self, request: Request<MemberListRequest>) -> Reply<MemberListResponse> {
         if request.into_inner().linearizable {
             self.store.read_index().await?;
         }
         Ok(Response::new(MemberListResponse { header: Some(self.store.header()), members: self.members() }))
     }
 
-    async fn member_promote(
-        &self,
-        request: Request<MemberPromoteRequest>,
-    ) -> Result<Response<MemberPromoteResponse>, Status> {
+    async fn member_promote(&self, request: Request<MemberPromoteRequest>) -> Reply<MemberPromoteResponse> {
         self.store.member_promote(request.into_inner().id).await?;
         let members = self.members();
         Ok(Response::new(MemberPromoteResponse { header: Some(self.store.header()), members }))

@@ -1,8 +1,8 @@
 //! etcd's Election service: the earliest candidate leads until its key or lease ends.
 
-use std::{collections::VecDeque, pin::Pin};
+use std::collections::VecDeque;
 
-use futures_util::{Stream, stream};
+use futures_util::stream;
 use proto::{
     etcdserverpb::{ResponseHeader, TxnResponse},
     mvccpb::KeyValue,
@@ -14,7 +14,7 @@ use proto::{
 use tonic::{Request, Response, Status};
 
 use super::{
-    Service,
+    Replies, Reply, Service,
     queue::{self, Queue},
 };
 use crate::{
@@ -34,7 +34,7 @@ fn missing_leader() -> Status {
 #[tonic::async_trait]
 impl Election for Service {
     /// Waits to be elected. A client that goes away meanwhile does not stand any more.
-    async fn campaign(&self, request: Request<CampaignRequest>) -> Result<Response<CampaignResponse>, Status> {
+    async fn campaign(&self, request: Request<CampaignRequest>) -> Reply<CampaignResponse> {
         let CampaignRequest { name, lease, value } = request.into_inner();
         let queue = Queue::new(&self.store, &name);
         let mut place = queue.enter(lease, value).await?;
@@ -48,36 +48,33 @@ impl Election for Service {
         Ok(Response::new(CampaignResponse { header, leader: Some(leader) }))
     }
 
-    async fn proclaim(&self, request: Request<ProclaimRequest>) -> Result<Response<ProclaimResponse>, Status> {
+    async fn proclaim(&self, request: Request<ProclaimRequest>) -> Reply<ProclaimResponse> {
         let ProclaimRequest { leader, value } = request.into_inner();
         let LeaderKey { key, rev, lease, .. } = leader.ok_or_else(missing_leader)?;
         let header = succeeded(queue::change(&self.store, key, rev, lease, value).await?)?;
         Ok(Response::new(ProclaimResponse { header }))
     }
 
-    async fn leader(&self, request: Request<LeaderRequest>) -> Result<Response<LeaderResponse>, Status> {
+    async fn leader(&self, request: Request<LeaderRequest>) -> Reply<LeaderResponse> {
         let queue = Queue::new(&self.store, &request.into_inner().name);
         let mut response = self.store.range(queue.first()).await?;
         let kv = response.kvs.pop().ok_or_else(|| Status::unknown("election: no leader"))?;
         Ok(Response::new(LeaderResponse { header: response.header, kv: Some(kv) }))
     }
 
-    type ObserveStream = Pin<Box<dyn Stream<Item = Result<LeaderResponse, Status>> + Send>>;
+    type ObserveStream = Replies<LeaderResponse>;
 
-    async fn observe(&self, request: Request<LeaderRequest>) -> Result<Response<Self::ObserveStream>, Status> {
+    async fn observe(&self, request: Request<LeaderRequest>) -> Reply<Self::ObserveStream> {
         let queue = Queue::new(&self.store, &request.into_inner().name);
         let observer = Observer { service: self.clone(), queue, leader: None, news: VecDeque::new() };
-        let news = stream::unfold(Some(observer), |observer| async {
-            let mut observer = observer?;
-            match observer.next().await {
-                Ok(response) => Some((Ok(response), Some(observer))),
-                Err(error) => Some((Err(error.into()), None)),
-            }
+        let news = stream::try_unfold(observer, |mut observer| async move {
+            let news = observer.next().await?;
+            Ok::<_, Status>(Some((news, observer)))
         });
         Ok(Response::new(Box::pin(news)))
     }
 
-    async fn resign(&self, request: Request<ResignRequest>) -> Result<Response<ResignResponse>, Status> {
+    async fn resign(&self, request: Request<ResignRequest>) -> Reply<ResignResponse> {
         let LeaderKey { key, rev, .. } = request.into_inner().leader.ok_or_else(missing_leader)?;
         let header = queue::leave(&self.store, key, rev).await?.header;
         Ok(Response::new(ResignResponse { header }))

@@ -47,7 +47,7 @@ pub(super) async fn range_stream(store: Store, request: Request<Body>) -> Answer
     let request = grpc::request(body(request)?).await?;
     validate_range(&request)?;
     refuse_other_orders(&request)?;
-    store.inner.replica.check_sound()?;
+    store.check_sound()?;
     if !request.serializable {
         store.read_index().await?;
     }

@@ -1,8 +1,6 @@
 //! etcd's Lease service.
 
-use std::pin::Pin;
-
-use futures_util::{Stream, stream};
+use futures_util::stream;
 use proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
     LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
@@ -10,51 +8,43 @@ use proto::etcdserverpb::{
 };
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{Service, leader::LeaderRequired};
+use super::{Replies, Reply, Service, leader::LeaderRequired};
 use crate::member::store::Store;
 
 #[tonic::async_trait]
 impl Lease for Service {
-    async fn lease_grant(&self, request: Request<LeaseGrantRequest>) -> Result<Response<LeaseGrantResponse>, Status> {
+    async fn lease_grant(&self, request: Request<LeaseGrantRequest>) -> Reply<LeaseGrantResponse> {
         Ok(Response::new(self.store.lease_grant(request.into_inner()).await?))
     }
 
-    async fn lease_revoke(
-        &self,
-        request: Request<LeaseRevokeRequest>,
-    ) -> Result<Response<LeaseRevokeResponse>, Status> {
+    async fn lease_revoke(&self, request: Request<LeaseRevokeRequest>) -> Reply<LeaseRevokeResponse> {
         Ok(Response::new(self.store.lease_revoke(request.into_inner().id).await?))
     }
 
-    type LeaseKeepAliveStream = Pin<Box<dyn Stream<Item = Result<LeaseKeepAliveResponse, Status>> + Send>>;
+    type LeaseKeepAliveStream = Replies<LeaseKeepAliveResponse>;
 
     async fn lease_keep_alive(
         &self,
         request: Request<Streaming<LeaseKeepAliveRequest>>,
-    ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
+    ) -> Reply<Self::LeaseKeepAliveStream> {
         let leader = LeaderRequired::new(&self.store, request.metadata());
-        let session = Some((self.store.clone(), request.into_inner(), leader));
-        let answers = stream::unfold(session, |session| async {
-            let (store, mut requests, mut leader) = session?;
+        let session = (self.store.clone(), request.into_inner(), leader);
+        let answers = stream::try_unfold(session, |(store, mut requests, mut leader)| async move {
             let answer = tokio::select! {
                 biased;
                 answer = answer(&store, &mut requests) => answer?,
-                status = leader.lost() => Err(status),
+                status = leader.lost() => return Err(status),
             };
-            let rest = answer.is_ok().then_some((store, requests, leader));
-            Some((answer, rest))
+            Ok(answer.map(|answer| (answer, (store, requests, leader))))
         });
         Ok(Response::new(Box::pin(answers)))
     }
 
-    async fn lease_time_to_live(
-        &self,
-        request: Request<LeaseTimeToLiveRequest>,
-    ) -> Result<Response<LeaseTimeToLiveResponse>, Status> {
+    async fn lease_time_to_live(&self, request: Request<LeaseTimeToLiveRequest>) -> Reply<LeaseTimeToLiveResponse> {
         Ok(Response::new(self.store.lease_time_to_live(request.into_inner()).await?))
     }
 
-    async fn lease_leases(&self, _: Request<LeaseLeasesRequest>) -> Result<Response<LeaseLeasesResponse>, Status> {
+    async fn lease_leases(&self, _: Request<LeaseLeasesRequest>) -> Reply<LeaseLeasesResponse> {
         Ok(Response::new(self.store.leases().await?))
     }
 }
@@ -63,10 +53,7 @@ impl Lease for Service {
 async fn answer(
     store: &Store,
     requests: &mut Streaming<LeaseKeepAliveRequest>,
-) -> Option<Result<LeaseKeepAliveResponse, Status>> {
-    let request = match requests.message().await {
-        Ok(request) => request?,
-        Err(status) => return Some(Err(status)),
-    };
-    Some(store.lease_keep_alive(request.id).await.map_err(Status::from))
+) -> Result<Option<LeaseKeepAliveResponse>, Status> {
+    let Some(request) = requests.message().await? else { return Ok(None) };
+    Ok(Some(store.lease_keep_alive(request.id).await?))
 }

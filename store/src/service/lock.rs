@@ -7,13 +7,13 @@ use proto::{
 };
 use tonic::{Request, Response, Status};
 
-use super::{Service, queue::Queue};
+use super::{Reply, Service, queue::Queue};
 use crate::consensus::proposals::Proposal;
 
 #[tonic::async_trait]
 impl Lock for Service {
     /// Waits for its turn. A client that goes away meanwhile gives its place up.
-    async fn lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
+    async fn lock(&self, request: Request<LockRequest>) -> Reply<LockResponse> {
         let LockRequest { name, lease } = request.into_inner();
         let queue = Queue::new(&self.store, &name);
         let mut place = queue.enter(lease, Bytes::new()).await?;
@@ -26,7 +26,7 @@ impl Lock for Service {
         Ok(Response::new(LockResponse { header, key: place.key.clone() }))
     }
 
-    async fn unlock(&self, request: Request<UnlockRequest>) -> Result<Response<UnlockResponse>, Status> {
+    async fn unlock(&self, request: Request<UnlockRequest>) -> Reply<UnlockResponse> {
         let delete = DeleteRangeRequest { key: request.into_inner().key, ..DeleteRangeRequest::default() };
         let response = self.store.delete_range(delete, Proposal::default()).await?;
         Ok(Response::new(UnlockResponse { header: response.header }))

@@ -1,8 +1,5 @@
 //! etcd's Maintenance service.
 
-use std::pin::Pin;
-
-use futures_util::Stream;
 use proto::{
     etcdserverpb::{
         AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse, DowngradeInfo,
@@ -14,12 +11,12 @@ use proto::{
 };
 use tonic::{Request, Response, Status};
 
-use super::{ETCD_VERSION, FSYNC_P99_MICROS, LOG_END, Service, VERSION};
+use super::{ETCD_VERSION, FSYNC_P99_MICROS, LOG_END, Replies, Reply, Service, VERSION};
 use crate::{consensus::proposals::Proposal, error::Error, maintenance::disk_space::quota_warning};
 
 #[tonic::async_trait]
 impl Maintenance for Service {
-    async fn alarm(&self, request: Request<AlarmRequest>) -> Result<Response<AlarmResponse>, Status> {
+    async fn alarm(&self, request: Request<AlarmRequest>) -> Reply<AlarmResponse> {
         let request = request.into_inner();
         if request.action() == AlarmAction::Get {
             self.store.read_index().await?;
@@ -36,7 +33,7 @@ impl Maintenance for Service {
         Ok(Response::new(AlarmResponse { header: Some(self.store.header()), alarms }))
     }
 
-    async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
+    async fn status(&self, _: Request<StatusRequest>) -> Reply<StatusResponse> {
         let mut status = self.store.status();
         if self.store.inner.replica.lacks_leader() {
             status.leader = None;
@@ -80,18 +77,18 @@ impl Maintenance for Service {
     }
 
     /// Gives back what deleted rows take on the disk; meanwhile everything goes on.
-    async fn defragment(&self, _: Request<DefragmentRequest>) -> Result<Response<DefragmentResponse>, Status> {
+    async fn defragment(&self, _: Request<DefragmentRequest>) -> Reply<DefragmentResponse> {
         let rewritten = self.store.inner.persistence.rewrite(self.store.view()).await;
         rewritten.map_err(|error| Status::internal(error.to_string()))?;
         Ok(Response::new(DefragmentResponse { header: Some(self.store.header()) }))
     }
 
-    async fn hash(&self, _: Request<HashRequest>) -> Result<Response<HashResponse>, Status> {
+    async fn hash(&self, _: Request<HashRequest>) -> Reply<HashResponse> {
         Ok(Response::new(HashResponse { header: Some(self.store.header()), hash: short(self.store.view().hash()) }))
     }
 
     /// Of what can be read at the revision and before it, so that members at different revisions can be compared.
-    async fn hash_kv(&self, request: Request<HashKvRequest>) -> Result<Response<HashKvResponse>, Status> {
+    async fn hash_kv(&self, request: Request<HashKvRequest>) -> Reply<HashKvResponse> {
         let view = self.store.view();
         let revision = view.state().mvcc.readable(request.into_inner().revision)?;
         let (present, compacted) = (view.revision(), view.compacted());
@@ -106,20 +103,20 @@ impl Maintenance for Service {
         }))
     }
 
-    type SnapshotStream = Pin<Box<dyn Stream<Item = Result<SnapshotResponse, Status>> + Send>>;
+    type SnapshotStream = Replies<SnapshotResponse>;
 
     /// A snapshot in the store's own format: there is no database file of etcd's to send.
-    async fn snapshot(&self, _: Request<SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
+    async fn snapshot(&self, _: Request<SnapshotRequest>) -> Reply<Self::SnapshotStream> {
         Ok(super::snapshot::stream(&self.store).await?)
     }
 
-    async fn move_leader(&self, request: Request<MoveLeaderRequest>) -> Result<Response<MoveLeaderResponse>, Status> {
+    async fn move_leader(&self, request: Request<MoveLeaderRequest>) -> Reply<MoveLeaderResponse> {
         self.store.move_leader(request.into_inner().target_id).await?;
         Ok(Response::new(MoveLeaderResponse { header: Some(self.store.header()) }))
     }
 
     /// There is one version of the store's data, so none to go back to.
-    async fn downgrade(&self, request: Request<DowngradeRequest>) -> Result<Response<DowngradeResponse>, Status> {
+    async fn downgrade(&self, request: Request<DowngradeRequest>) -> Reply<DowngradeResponse> {
         let request = request.into_inner();
         match DowngradeAction::try_from(request.action) {
             Ok(DowngradeAction::Validate | DowngradeAction::Enable) if is_version(&request.version) => {

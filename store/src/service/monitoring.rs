@@ -1,8 +1,8 @@
 //! `/metrics`, `/health` and the gRPC health check on the client port.
 
-use std::{convert::Infallible, pin::Pin, sync::Arc};
+use std::{convert::Infallible, sync::Arc};
 
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::{StreamExt, stream};
 use http::{Request, Response, StatusCode, header::CONTENT_TYPE};
 use prometheus_client::{encoding::text::encode, registry::Registry};
 use proto::{
@@ -12,7 +12,7 @@ use proto::{
 use tonic::{Status, service::Routes};
 use tower::service_fn;
 
-use super::Service;
+use super::{Replies, Reply, Service};
 use crate::member::store::Store;
 
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -90,22 +90,16 @@ fn answer(health: Result<(), String>) -> Response<String> {
 /// A member that runs serves, with a leader or without: it holds requests until there is one.
 #[tonic::async_trait]
 impl Health for Service {
-    async fn check(
-        &self,
-        request: tonic::Request<HealthCheckRequest>,
-    ) -> Result<tonic::Response<HealthCheckResponse>, Status> {
+    async fn check(&self, request: tonic::Request<HealthCheckRequest>) -> Reply<HealthCheckResponse> {
         match status(&request.into_inner()) {
             ServingStatus::ServiceUnknown => Err(Status::not_found("unknown service")),
             status => Ok(tonic::Response::new(HealthCheckResponse { status: status.into() })),
         }
     }
 
-    type WatchStream = Pin<Box<dyn Stream<Item = Result<HealthCheckResponse, Status>> + Send>>;
+    type WatchStream = Replies<HealthCheckResponse>;
 
-    async fn watch(
-        &self,
-        request: tonic::Request<HealthCheckRequest>,
-    ) -> Result<tonic::Response<Self::WatchStream>, Status> {
+    async fn watch(&self, request: tonic::Request<HealthCheckRequest>) -> Reply<Self::WatchStream> {
         let now = HealthCheckResponse { status: status(&request.into_inner()).into() };
         // Nothing changes until the connection ends.
         Ok(tonic::Response::new(stream::iter([Ok(now)]).chain(stream::pending()).boxed()))

@@ -1,24 +1,22 @@
 //! Streams a snapshot to a client, in the format that peers exchange.
 
-use std::{future::ready, io, pin::Pin, time::Duration};
+use std::{future::ready, io, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
 use proto::etcdserverpb::SnapshotResponse;
 use tonic::{Response, Status};
 
-use super::{ETCD_VERSION, SNAPSHOT_UP_TO_DATE};
+use super::{ETCD_VERSION, Replies, SNAPSHOT_UP_TO_DATE};
 use crate::{error::Error, member::store::Store, raft::snapshot::blocks, storage::snapshot::trailer::TrailerWriter};
 
 /// How long a quorum is waited for. Without one, a snapshot of what this member has is worth more than none.
 const QUORUM_WAIT: Duration = Duration::from_secs(2);
 
 /// The stream of one snapshot. Its metadata say whether it holds every write acknowledged before the request.
-pub(super) async fn stream(
-    store: &Store,
-) -> Result<Response<Pin<Box<dyn Stream<Item = Result<SnapshotResponse, Status>> + Send>>>, Error> {
+pub(super) async fn stream(store: &Store) -> Result<Response<Replies<SnapshotResponse>>, Error> {
     let waited = store.inner.replica.read_barrier(QUORUM_WAIT).await;
-    store.inner.replica.check_sound()?;
+    store.check_sound()?;
     let (up_to_date, view) = (waited.is_ok(), store.view());
     // After a restart, what is in the log alone counts only once a quorum has confirmed it: nobody should take this for a backup.
     if view.keys() == 0 {
@@ -37,7 +35,7 @@ pub(super) async fn stream(
         });
         ready(Some(piece.map_err(|error| Status::internal(error.to_string()))))
     });
-    let mut response = Response::new(Box::pin(pieces) as Pin<Box<_>>);
+    let mut response = Response::new(pieces.boxed());
     super::tell(&mut response, SNAPSHOT_UP_TO_DATE, &up_to_date);
     Ok(response)
 }

@@ -109,7 +109,7 @@ impl Session {
                 return Ok(Some(piece));
             }
             // As unavailable, so that etcd's clients go on with their watches at another member.
-            self.service.store.inner.replica.check_sound().map_err(|error| Status::unavailable(error.to_string()))?;
+            self.service.store.check_sound().map_err(|error| Status::unavailable(error.to_string()))?;
             // Watches that always have more do not keep a client from ending them.
             if let Some(request) = next_request(&mut self.requests).now_or_never() {
                 self.take_all(request?)?;
