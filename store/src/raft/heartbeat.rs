@@ -68,8 +68,8 @@ impl Heartbeats {
                 repeat = now + interval;
             }
             let Ok(frame) = tokio::time::timeout_at(repeat, self.responses.get_mut().next()).await else { continue };
-            let frame = frame.ok_or_else(ended)?.map_err(|status| unreachable(&status))?;
-            let response = codec::decode_answer(frame.body).map_err(|error| broken(&error))?;
+            let frame = frame.ok_or_else(ended)?.map_err(unreachable)?;
+            let response = codec::decode_answer(frame.body).map_err(broken)?;
             self.outstanding = self.outstanding.saturating_sub(1);
             match response {
                 Ok(_) if earlier > 0 => earlier -= 1,
@@ -82,7 +82,7 @@ impl Heartbeats {
 }
 
 fn ended() -> RPCError<Types> {
-    broken(&io::Error::new(io::ErrorKind::UnexpectedEof, "the heartbeat stream ended"))
+    broken(io::Error::new(io::ErrorKind::UnexpectedEof, "the heartbeat stream ended"))
 }
 
 #[cfg(test)]

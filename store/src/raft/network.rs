@@ -121,12 +121,15 @@ impl SnapshotHeader {
     }
 }
 
-pub(super) fn unreachable(error: &(impl std::error::Error + 'static)) -> RPCError<Types> {
-    RPCError::Unreachable(Unreachable::new(error))
+/// The outcome of a call to another member.
+type RpcResult<T> = Result<T, RPCError<Types>>;
+
+pub(super) fn unreachable(error: impl std::error::Error + 'static) -> RPCError<Types> {
+    RPCError::Unreachable(Unreachable::new(&error))
 }
 
-pub(super) fn broken(error: &(impl std::error::Error + 'static)) -> RPCError<Types> {
-    RPCError::Network(NetworkError::new(error))
+pub(super) fn broken(error: impl std::error::Error + 'static) -> RPCError<Types> {
+    RPCError::Network(NetworkError::new(&error))
 }
 
 /// Makes the connections openraft asks for.
@@ -172,8 +175,8 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    fn client(&self) -> Result<RaftClient<PeerChannel>, RPCError<Types>> {
-        self.peers.client(self.id, self.traffic).map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))
+    fn client(&self) -> RpcResult<RaftClient<PeerChannel>> {
+        self.peers.client(self.id, self.traffic).map_err(unreachable)
     }
 
     async fn ask<Q: Serialize, A: DeserializeOwned>(
@@ -181,15 +184,15 @@ impl Peer {
         kind: CallKind,
         question: &Q,
         option: &RPCOption,
-    ) -> Result<A, RPCError<Types>> {
-        let body = serde_json::to_vec(question).map_err(|error| broken(&error))?;
+    ) -> RpcResult<A> {
+        let body = serde_json::to_vec(question).map_err(broken)?;
         let mut request = Request::new(Frame { kind: kind as u32, body: body.into() });
         let limit = self.peers.latency.at_least(CALL_TIMEOUT).max(option.hard_ttl());
         request.set_timeout(limit);
 
         let answer = Box::pin(tokio::time::timeout(limit, self.client()?.call(request))).await;
-        let answer = answer.map_err(|elapsed| unreachable(&elapsed))?.map_err(|status| unreachable(&status))?;
-        serde_json::from_slice(&answer.into_inner().body).map_err(|error| broken(&error))
+        let answer = answer.map_err(unreachable)?.map_err(unreachable)?;
+        serde_json::from_slice(&answer.into_inner().body).map_err(broken)
     }
 
     /// openraft hands in one heartbeat at a time, each as a stream of its own.
@@ -197,7 +200,7 @@ impl Peer {
         &'s mut self,
         mut input: S,
         interval: Duration,
-    ) -> Result<BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>, RPCError<Types>>
+    ) -> RpcResult<BoxStream<'s, RpcResult<AppendResult<Types>>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {
@@ -206,14 +209,14 @@ impl Peer {
         let mut exchange = match self.heartbeats.take() {
             Some(exchange) => exchange,
             None => {
-                let opening = fingerprints::call(&self.wal, &request).map_err(|error| broken(&error))?;
+                let opening = fingerprints::call(&self.wal, &request).map_err(broken)?;
                 Box::new(Heartbeats::new(self.client()?, opening))
             }
         };
-        let body = codec::encode_append(&request).map_err(|error| broken(&error))?;
+        let body = codec::encode_append(&request).map_err(broken)?;
         let answer = exchange.send(|| CallKind::of_append(&request, &self.peers.quorum), body, interval);
         let answer = tokio::time::timeout(self.peers.latency.at_least(HEARTBEAT_TIMEOUT), answer).await;
-        let answer = answer.map_err(|elapsed| unreachable(&elapsed))??;
+        let answer = answer.map_err(unreachable)??;
         if answer.is_ok() {
             self.heartbeats = Some(exchange);
         }
@@ -226,7 +229,7 @@ impl Peer {
         &self,
         mut header: SnapshotHeader,
         source: SnapshotSource,
-    ) -> Result<SnapshotResponse<Types>, RPCError<Types>> {
+    ) -> RpcResult<SnapshotResponse<Types>> {
         loop {
             let error = match self.send_pieces(&header, source.again_after(header.first)).await {
                 Ok(answer) => return Ok(answer),
@@ -252,12 +255,8 @@ impl Peer {
         None
     }
 
-    async fn send_pieces(
-        &self,
-        header: &SnapshotHeader,
-        source: SnapshotSource,
-    ) -> Result<SnapshotResponse<Types>, RPCError<Types>> {
-        let header = serde_json::to_vec(header).map_err(|error| broken(&error))?;
+    async fn send_pieces(&self, header: &SnapshotHeader, source: SnapshotSource) -> RpcResult<SnapshotResponse<Types>> {
+        let header = serde_json::to_vec(header).map_err(broken)?;
         let (failure, failed) = tokio::sync::oneshot::channel();
         let mut failure = Some(failure);
         let blocks = blocks(source, self.threads).scan((), move |(), block| {
@@ -268,22 +267,19 @@ impl Peer {
         let chunks = stream::once(std::future::ready(SnapshotChunk { data: header.into() })).chain(blocks);
         let answer = self.client()?.install_snapshot(chunks).await;
         if let Some(Ok(error)) = failed.now_or_never() {
-            return Err(broken(&error));
+            return Err(broken(error));
         }
-        let answer = answer.map_err(|status| unreachable(&status))?.into_inner();
-        serde_json::from_slice(&answer.body).map_err(|error| broken(&error))
+        let answer = answer.map_err(unreachable)?.into_inner();
+        serde_json::from_slice(&answer.body).map_err(broken)
     }
 }
 
 /// The answers of one stream, until the first that ends it.
-fn answers(
-    stream: Streaming<Frame>,
-    follower: Follower,
-) -> impl Stream<Item = Result<AppendResult<Types>, RPCError<Types>>> {
+fn answers(stream: Streaming<Frame>, follower: Follower) -> impl Stream<Item = RpcResult<AppendResult<Types>>> {
     stream::unfold(Some((stream, follower)), async |state| {
         let (mut stream, follower) = state?;
-        let frame = stream.message().await.transpose()?.map_err(|status| unreachable(&status));
-        let answer = frame.and_then(|frame| codec::decode_answer(frame.body).map_err(|error| broken(&error)));
+        let frame = stream.message().await.transpose()?.map_err(unreachable);
+        let answer = frame.and_then(|frame| codec::decode_answer(frame.body).map_err(broken));
         let Ok(Ok(matched)) = answer else { return Some((answer, None)) };
         follower.acknowledges(matched);
         Some((answer, Some((stream, follower))))
@@ -295,7 +291,7 @@ impl NetStreamAppend<Types> for Peer {
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>, RPCError<Types>>>
+    ) -> BoxFuture<'s, RpcResult<BoxStream<'s, RpcResult<AppendResult<Types>>>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {
@@ -308,7 +304,7 @@ impl NetStreamAppend<Types> for Peer {
             let Some(first) = Pin::new(&mut input).peek().await else {
                 return Ok(Box::pin(stream::empty()) as BoxStream<'s, _>);
             };
-            let opening = fingerprints::call(&self.wal, first).map_err(|error| broken(&error))?;
+            let opening = fingerprints::call(&self.wal, first).map_err(broken)?;
             let follower = Follower::new(self.id, self.peers.clone());
             let input = follower.clone().thin_out(input);
             let quorum = self.peers.quorum.clone();
@@ -323,26 +319,18 @@ impl NetStreamAppend<Types> for Peer {
             });
             let (mut client, frames) = (self.client()?, opening.map(|()| frames));
             let opened = tokio::time::timeout(self.peers.latency.at_least(CALL_TIMEOUT), client.append(frames)).await;
-            let stream = opened.map_err(|elapsed| unreachable(&elapsed))?.map_err(|status| unreachable(&status))?;
+            let stream = opened.map_err(unreachable)?.map_err(unreachable)?;
             Ok(Box::pin(answers(stream.into_inner(), follower)) as BoxStream<'s, _>)
         })
     }
 }
 
 impl NetVote<Types> for Peer {
-    async fn vote(
-        &mut self,
-        request: VoteRequest<Types>,
-        option: RPCOption,
-    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+    async fn vote(&mut self, request: VoteRequest<Types>, option: RPCOption) -> RpcResult<VoteResponse<Types>> {
         self.ask(CallKind::Vote, &VoteMessage::from(request), &option).await
     }
 
-    async fn pre_vote(
-        &mut self,
-        request: VoteRequest<Types>,
-        option: RPCOption,
-    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+    async fn pre_vote(&mut self, request: VoteRequest<Types>, option: RPCOption) -> RpcResult<VoteResponse<Types>> {
         self.ask(CallKind::PreVote, &VoteMessage::from(request), &option).await
     }
 }
@@ -352,7 +340,7 @@ impl NetTransferLeader<Types> for Peer {
         &mut self,
         request: TransferLeaderRequest<Types>,
         option: RPCOption,
-    ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
+    ) -> RpcResult<TransferLeaderResponse<Types>> {
         self.peers.transfers.begun(request.from_leader().leader_id.term, *request.to_node_id());
         self.ask(CallKind::TransferLeader, &request, &option).await
     }
