@@ -277,11 +277,13 @@ impl Cluster {
         if is_known { Ok(0) } else { Err(Failure::Busy) }
     }
 
+    fn is_applied_member(&self, id: u64) -> bool {
+        self.replica.applied_membership().is_some_and(|stored| stored.membership().get_node(&id).is_some())
+    }
+
     /// Why a member is not known: it never was, or its removal, which may yet be lost with this leader, is not committed.
     fn unless_under_way(&self, id: u64) -> Failure {
-        let committed = self.replica.applied_membership();
-        let was = committed.is_some_and(|stored| stored.membership().get_node(&id).is_some());
-        if was { Failure::Busy } else { Error::MemberNotFound.into() }
+        if self.is_applied_member(id) { Failure::Busy } else { Error::MemberNotFound.into() }
     }
 
     async fn remove(&self, id: u64) -> Result<i64, Failure> {
@@ -317,41 +319,21 @@ impl Cluster {
     /// The only voter becomes a learner as a learner in sync becomes the only voter. There are never two that must both be
     /// there, but for the moment of the change; the leader finishes one that was cut short.
     async fn pass_the_only_vote_on(&self) -> Result<(), Failure> {
-        let deadline = tokio::time::Instant::now() + ALIVE;
-        let heir = loop {
-            match self.replica.in_sync().into_iter().find(|id| self.replica.is_alive(*id)) {
-                Some(heir) => break heir,
-                None if tokio::time::Instant::now() > deadline => return Err(Error::NotEnoughStartedMembers.into()),
-                None => tokio::time::sleep(LOOK_AGAIN).await,
-            }
-        };
+        let heir = found_within(ALIVE, || self.replica.heir()).await.ok_or(Error::NotEnoughStartedMembers)?;
         self.change(ChangeMembers::ReplaceAllVoters([heir].into())).await?;
         Ok(())
     }
 
     /// Whether a member is silent, or is so soon: it may have stopped a moment ago.
     async fn falls_silent(&self, id: u64) -> bool {
-        let deadline = tokio::time::Instant::now() + ALIVE + LOOK_AGAIN;
-        while self.replica.is_alive(id) {
-            if tokio::time::Instant::now() > deadline {
-                return false;
-            }
-            tokio::time::sleep(LOOK_AGAIN).await;
-        }
-        true
+        found_within(ALIVE + LOOK_AGAIN, || (!self.replica.is_alive(id)).then_some(())).await.is_some()
     }
 
     /// Whoever has just begun to lead has not heard of everybody yet. An impaired member does not count.
     async fn wait_for_majority(&self, voters: &BTreeSet<u64>) -> Result<(), Failure> {
-        let deadline = tokio::time::Instant::now() + ALIVE;
         let counts = |id: &&u64| self.replica.is_alive(**id) && self.replica.health.verdict_on(**id).is_none();
-        while voters.iter().filter(counts).count() < voters.len() / 2 + 1 {
-            if tokio::time::Instant::now() > deadline {
-                return Err(Error::NotEnoughStartedMembers.into());
-            }
-            tokio::time::sleep(LOOK_AGAIN).await;
-        }
-        Ok(())
+        let majority = || (voters.iter().filter(counts).count() > voters.len() / 2).then_some(());
+        Ok(found_within(ALIVE, majority).await.ok_or(Error::NotEnoughStartedMembers)?)
     }
 
     /// The voters once one of them is gone. Their number is odd: a learner in sync takes the place, or, where there is
@@ -390,7 +372,7 @@ impl Cluster {
 
     /// Takes a member that is gone out of the group; one with a vote first loses that to a learner that comes in its place.
     pub(crate) async fn retire_former(&self, former: u64, heir: u64) -> bool {
-        if self.replica.raft.voter_ids().any(|voter| voter == former) {
+        if self.replica.is_voter(former) {
             return self.replace_voter(former, heir).await;
         }
         self.change(ChangeMembers::RemoveNodes([former].into())).await.is_ok()
@@ -399,7 +381,7 @@ impl Cluster {
     /// Whether a member belongs to the group, by the word of a leader with whom a quorum agrees.
     async fn belongs(&self, id: u64) -> Result<i64, Failure> {
         // Passed on, since who asks may never have heard of the leader. That goes in no circle: terms rise along the way.
-        let leader = self.replica.leadership.borrow().leader;
+        let leader = self.replica.leader();
         if let Some(leader) = leader.filter(|leader| *leader != self.replica.id()) {
             return match self.ask_manage(leader, &Request::Belongs { id }).await {
                 Some(Answer::Done { number }) => Ok(number),
@@ -412,7 +394,7 @@ impl Cluster {
         }
         self.replica.wait_applied(confirmed.index).await;
         // What is under way counts as well as what is done.
-        let was = self.replica.applied_membership().is_some_and(|stored| stored.membership().get_node(&id).is_some());
+        let was = self.is_applied_member(id);
         Ok(i64::from(was || self.replica.nodes().contains_key(&id)))
     }
 
@@ -476,11 +458,7 @@ impl Cluster {
 
     /// Hands leadership over to this member and no other.
     async fn move_leader(&self, to: u64) -> Result<i64, Failure> {
-        let leader = || self.replica.leadership.borrow().leader;
-        if leader() == Some(self.replica.id())
-            && to != self.replica.id()
-            && self.replica.raft.voter_ids().any(|voter| voter == to)
-        {
+        if self.replica.leads() && to != self.replica.id() && self.replica.is_voter(to) {
             // Leadership that is offered to nobody goes to whoever is first.
             let answers = async {
                 while !self.answers(to).await {
@@ -490,7 +468,7 @@ impl Cluster {
             tokio::time::timeout(ALIVE, answers).await.map_err(|_| Error::BadLeaderTransferee)?;
         }
         self.hand_over(to).await?;
-        if leader() == Some(to) { Ok(0) } else { Err(Failure::Busy) }
+        if self.replica.leader() == Some(to) { Ok(0) } else { Err(Failure::Busy) }
     }
 
     /// Whether a member answers now.
@@ -500,13 +478,13 @@ impl Cluster {
     }
 
     async fn hand_over(&self, to: u64) -> Result<i64, Failure> {
-        if self.replica.leadership.borrow().leader == Some(to) {
+        if self.replica.leader() == Some(to) {
             return Ok(0);
         }
-        if self.replica.leadership.borrow().leader != Some(self.replica.id()) {
+        if !self.replica.leads() {
             return Err(Failure::NotLeader);
         }
-        if !self.replica.raft.voter_ids().any(|voter| voter == to) {
+        if !self.replica.is_voter(to) {
             return Err(Error::BadLeaderTransferee.into());
         }
         self.replica.raft.trigger().transfer_leader(to).await.map_err(|_| Error::Stopped)?;
@@ -522,6 +500,18 @@ impl Cluster {
     fn lease_remaining(&self, id: i64) -> Result<i64, Failure> {
         let now = tokio::time::Instant::now();
         Ok(self.lessor.lease_clock(now).ok_or(Failure::NotLeader)?.remaining(id, now).unwrap_or(-1))
+    }
+}
+
+/// Looks until there is something to find. The last look comes after the limit.
+async fn found_within<T>(limit: Duration, look: impl Fn() -> Option<T>) -> Option<T> {
+    let deadline = tokio::time::Instant::now() + limit;
+    loop {
+        match look() {
+            None if tokio::time::Instant::now() <= deadline => {}
+            found => return found,
+        }
+        tokio::time::sleep(LOOK_AGAIN).await;
     }
 }
 

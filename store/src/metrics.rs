@@ -51,13 +51,8 @@ fn register(store: &Arc<Inner>, registry: &mut Registry) {
     registry.register_collector(Box::new(Process));
 }
 
+#[derive(Debug)]
 struct Member(Weak<Inner>);
-
-impl fmt::Debug for Member {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Member")
-    }
-}
 
 impl Collector for Member {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {

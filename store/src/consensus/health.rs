@@ -140,7 +140,7 @@ impl Replica {
     /// See [`crate::Store::withdrawal`].
     pub(crate) fn withdrawal(&self) -> Option<Symptom> {
         // As long as a slow member leads, no other one is faster.
-        let leads = self.leadership.borrow().leader == Some(self.id());
+        let leads = self.leads();
         let verdict = self.health.verdict_on(self.id());
         verdict.filter(|symptom| !leads || matches!(symptom, Symptom::Clock { .. })).or_else(|| self.own_symptom())
     }

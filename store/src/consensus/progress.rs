@@ -51,7 +51,7 @@ impl Replica {
     /// that it last knew may be gone.
     pub(crate) fn lacks_leader(&self) -> bool {
         let unknown = self.election.silence();
-        let silence = if self.leadership.borrow().leader != Some(self.id()) {
+        let silence = if !self.leads() {
             unknown
         } else if self.raft.voter_ids().count() == 1 {
             Duration::ZERO

@@ -90,6 +90,26 @@ impl Replica {
         self.config.member_id
     }
 
+    /// The leader, as far as this member knows.
+    pub(crate) fn leader(&self) -> Option<u64> {
+        self.leadership.borrow().leader
+    }
+
+    /// Whether this member takes itself for the leader.
+    pub(crate) fn leads(&self) -> bool {
+        self.leader() == Some(self.id())
+    }
+
+    /// Whether the member has a vote in the latest membership.
+    pub(crate) fn is_voter(&self, id: u64) -> bool {
+        self.raft.voter_ids().any(|voter| voter == id)
+    }
+
+    /// A learner that is in sync and alive, and so could take over a vote.
+    pub(crate) fn heir(&self) -> Option<u64> {
+        self.in_sync().into_iter().find(|id| self.is_alive(*id))
+    }
+
     /// The configured timing, adjusted to the measured latency.
     pub(crate) fn timing(&self) -> Timing {
         self.peers.latency.timing(self.config.timing)
@@ -281,7 +301,7 @@ impl Replica {
                 }
                 // The member asks again with the same request ID, so not knowing the outcome does no harm.
                 Attempt::Refused | Attempt::Unknown => {
-                    let leader = self.leadership.borrow().leader.unwrap_or_default();
+                    let leader = self.leader().unwrap_or_default();
                     answers.push(ForwardedAnswer { id, not_leader: true, leader });
                 }
                 Attempt::Stopped => return Err(Error::Stopped.into()),
@@ -297,7 +317,7 @@ impl Replica {
     /// A commit index that a quorum confirmed after this call began, if this member leads.
     pub(crate) async fn leader_read_index(&self) -> Result<ReadIndexResponse, Error> {
         if self.env.has(InjectedBug::ReadWithoutQuorum) {
-            let not_leader = self.leadership.borrow().leader != Some(self.id());
+            let not_leader = !self.leads();
             return Ok(ReadIndexResponse {
                 index: self.state.view().position().map_or(0, |at| at.index),
                 not_leader,
@@ -335,7 +355,7 @@ impl Replica {
         let wait = async { self.reads.wait().await };
         match tokio::time::timeout(timeout, wait).await {
             Ok(result) => result.and_then(|()| self.check_sound()),
-            Err(_) if self.leadership.borrow().leader.is_none() => Err(Error::NoLeader),
+            Err(_) if self.leader().is_none() => Err(Error::NoLeader),
             Err(_) => Err(Error::Timeout),
         }
     }

@@ -34,7 +34,7 @@ impl Replica {
             let moved = leadership.wait_for(|now| now.leader.is_some_and(|leader| !leads(Some(leader))));
             let attempt_deadline = deadline.min(Instant::now() + per_successor);
             if tokio::time::timeout_at(attempt_deadline, moved).await.is_ok() {
-                tracing::info!(to = ?self.leadership.borrow().leader, "leadership transferred");
+                tracing::info!(to = ?self.leader(), "leadership transferred");
                 return;
             }
             tracing::warn!(successor, "leadership transfer to this successor timed out");

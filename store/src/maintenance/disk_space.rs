@@ -54,7 +54,7 @@ pub(crate) async fn run(cluster: Weak<Cluster>) {
             }
             _ => {}
         }
-        let leader = cluster.replica.leadership.borrow().leader;
+        let leader = cluster.replica.leader();
         match leader {
             Some(leader) if leader == cluster.replica.id() => cluster.space.report(leader, low),
             Some(leader) => drop(cluster.ask_manage(leader, &Request::Space { id: cluster.replica.id(), low }).await),

@@ -148,7 +148,7 @@ async fn retire_former_selves(cluster: &Cluster) {
     let in_sync = cluster.replica.in_sync();
     for (id, info) in &nodes {
         let Some(former) = info.replaces.filter(|former| nodes.contains_key(former)) else { continue };
-        let is_voter = cluster.replica.raft.voter_ids().any(|voter| voter == *id);
+        let is_voter = cluster.replica.is_voter(*id);
         if (in_sync.contains(id) || is_voter) && !cluster.replica.is_alive(former) {
             let retired = cluster.retire_former(former, *id).await;
             tracing::info!(
@@ -181,7 +181,7 @@ impl LostVoters {
         let timeout = cluster.replica.config.timing.voter_lost;
         let lost = self.silent_since.iter().find(|(_, since)| now.duration_since(**since) >= timeout);
         let Some((lost, _)) = lost else { return };
-        let Some(heir) = cluster.replica.in_sync().into_iter().find(|id| cluster.replica.is_alive(*id)) else { return };
+        let Some(heir) = cluster.replica.heir() else { return };
         let lost = *lost;
         let replaced = cluster.replace_voter(lost, heir).await;
         tracing::warn!(

@@ -74,7 +74,7 @@ pub(crate) async fn run(store: Weak<Inner>) {
         let now = Instant::now();
         let nodes = store.replica.nodes();
         let belongs = nodes.contains_key(&store.replica.id());
-        let leads = store.replica.leadership.borrow().leader == Some(store.replica.id());
+        let leads = store.replica.leads();
         let left_alone = !leads && store.replica.election.silence() > LEADERLESS_MAX;
         let is_told = !nodes.is_empty();
         let in_doubt = left_alone || (is_told && !belongs);

@@ -70,7 +70,7 @@ impl Inner {
             log_bytes: self.replica.wal.retained_bytes(),
             fsync_p99: self.replica.wal.fsync_p99(),
             fsync_pending: self.replica.wal.fsync_pending(),
-            learner: !self.replica.raft.voter_ids().any(|voter| voter == self.replica.id()),
+            learner: !self.replica.is_voter(self.replica.id()),
             voters_changing: self.replica.voters_changing(),
             corrupt: self.replica.state.is_corrupt(),
         }

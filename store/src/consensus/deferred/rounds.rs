@@ -79,7 +79,7 @@ impl Replica {
         };
         match timeout(TIMEOUT, kept).await {
             Ok(kept) => kept.ok_or(Error::Stopped),
-            Err(_) if self.leadership.borrow().leader.is_none() => Err(Error::NoLeader),
+            Err(_) if self.leader().is_none() => Err(Error::NoLeader),
             Err(_) => Err(Error::Timeout),
         }
     }
