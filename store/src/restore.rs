@@ -34,7 +34,7 @@ use crate::{
         data_dir,
         persistence::Persistence,
         snapshot,
-        wal::{Entry, Identity, Wal, WalError},
+        wal::{Entry, Wal, WalError},
     },
 };
 
@@ -173,13 +173,12 @@ pub struct Stopped {
 pub async fn of_stopped_member(dir: &Path, owner: Owner) -> Result<Stopped, RestoreError> {
     let env = Env::unreachable();
     let (machine, persistence) = Persistence::open(env.clone(), dir, owner).map_err(StartError::from)?;
-    let identity = Identity { cluster_id: owner.cluster_id, member_id: owner.member_id };
     let (log, state) = (dir.join("wal"), machine.view().position());
     let mut salvage = Salvage::after(state);
     let damage =
         if data_dir::has_log(&*env.disk, dir).map_err(|source| RestoreError::Io { path: log.clone(), source })? {
-            let damage = damage(&env, &log, identity, state).await?;
-            salvage = salvage.read(&*env.disk, &log, identity).map_err(StartError::from)?;
+            let damage = damage(&env, &log, owner, state).await?;
+            salvage = salvage.read(&*env.disk, &log, owner).map_err(StartError::from)?;
             damage
         } else {
             // None is made: the member would go on with it at its next start, and vote again where it has voted.
@@ -199,13 +198,8 @@ pub async fn of_stopped_member(dir: &Path, owner: Owner) -> Result<Stopped, Rest
 }
 
 /// Why a log does not tell everything that was in it.
-async fn damage(
-    env: &Env,
-    log: &Path,
-    identity: Identity,
-    state: Option<Position>,
-) -> Result<Option<String>, RestoreError> {
-    match Wal::open(env, log, identity, Limits::default().into()) {
+async fn damage(env: &Env, log: &Path, owner: Owner, state: Option<Position>) -> Result<Option<String>, RestoreError> {
+    match Wal::open(env, log, owner, Limits::default().into()) {
         Ok(wal) => {
             wal.close().await;
             let index = state.unwrap_or_default().index;
@@ -486,8 +480,7 @@ mod tests {
 
     /// What a member leaves behind whose snapshot file holds the first entries of its log.
     async fn stop_member(dir: &Path, saved: u64, logged: u64) {
-        let identity = Identity { cluster_id: OLD.cluster_id, member_id: OLD.member_id };
-        let wal = Wal::open(&Env::unreachable(), &dir.join("wal"), identity, Limits::default().into()).unwrap();
+        let wal = Wal::open(&Env::unreachable(), &dir.join("wal"), OLD, Limits::default().into()).unwrap();
         let machine = StateMachine::new();
         for index in 1..=logged {
             let command = Command { body: Some(put(&format!("key-{index:02}"), "value", 0)), ..Command::default() };

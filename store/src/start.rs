@@ -45,11 +45,7 @@ use crate::{
     },
     start::consensus_thread::ConsensusThread,
     state_machine::StateMachine,
-    storage::{
-        data_dir::DataDir,
-        persistence::Persistence,
-        wal::{Identity, Wal},
-    },
+    storage::{data_dir::DataDir, persistence::Persistence, wal::Wal},
     transport::tcp::Tcp,
 };
 
@@ -143,13 +139,12 @@ async fn open_files(
     env: &Env,
     dir: &DataDir,
 ) -> Result<(Wal, StateMachine, Arc<Persistence>), StartError> {
-    let identity = Identity { cluster_id: config.cluster_id, member_id: config.member_id };
     let owner = Owner { cluster_id: config.cluster_id, member_id: config.member_id };
     Persistence::check_version(&*env.disk, dir.path(), owner)?;
     let (files, path) = (env.clone(), dir.path().to_path_buf());
     let state = env.threads.run(move || Persistence::open(files, &path, owner));
     let (files, path, options) = (env.clone(), dir.wal(), config.limits.into());
-    let wal = env.threads.run(move || Wal::open(&files, &path, identity, options));
+    let wal = env.threads.run(move || Wal::open(&files, &path, owner, options));
     let (state, wal) = tokio::join!(biased; state, wal);
     let ((state, persistence), wal) = (state.map_err(did_not_start)??, wal.map_err(did_not_start)??);
     persistence.check_log(&state.view(), &wal)?;

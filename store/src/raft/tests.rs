@@ -23,10 +23,7 @@ use super::{
 use crate::{
     config::{Limits, Owner},
     env::{Env, Threads},
-    storage::{
-        persistence::Persistence,
-        wal::{Identity, Wal},
-    },
+    storage::{persistence::Persistence, wal::Wal},
 };
 
 struct Builder(Threads);
@@ -34,11 +31,10 @@ struct Builder(Threads);
 impl StoreBuilder<Types, LogStorage, Machine, TempDir> for Builder {
     async fn build(&self) -> Result<(TempDir, LogStorage, Machine), StorageError<Types>> {
         let dir = tempfile::tempdir().unwrap();
-        let identity = Identity { cluster_id: 1, member_id: 1 };
+        let owner = Owner { cluster_id: 1, member_id: 1 };
         let options = Limits { segment_bytes_first: 64 << 10, ..Limits::default() }.into();
         let env = Env { threads: self.0, ..Env::unreachable() };
-        let wal = Wal::open(&env, &dir.path().join("wal"), identity, options).unwrap();
-        let owner = Owner { cluster_id: 1, member_id: 1 };
+        let wal = Wal::open(&env, &dir.path().join("wal"), owner, options).unwrap();
         let (state, persistence) = Persistence::open(env.clone(), dir.path(), owner).unwrap();
         let machine = Machine::new(state, persistence.into());
         Ok((dir, LogStorage::new(wal), machine))

@@ -9,9 +9,10 @@ use std::{collections::BTreeMap, path::Path};
 use bytes::Bytes;
 
 use crate::{
+    config::Owner,
     env::Disk,
     state_machine::Position,
-    storage::wal::{Entry, Identity, Part, WalError, salvage},
+    storage::wal::{Entry, Part, WalError, salvage},
 };
 
 /// Entries that can be read and were left out, since one before them cannot.
@@ -45,8 +46,8 @@ impl Salvage {
     }
 
     /// Reads a log.
-    pub(super) fn read(mut self, disk: &dyn Disk, log: &Path, identity: Identity) -> Result<Self, WalError> {
-        salvage(disk, log, identity, |part| self.take(part))?;
+    pub(super) fn read(mut self, disk: &dyn Disk, log: &Path, owner: Owner) -> Result<Self, WalError> {
+        salvage(disk, log, owner, |part| self.take(part))?;
         Ok(self)
     }
 

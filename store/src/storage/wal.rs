@@ -48,16 +48,9 @@ use reserve::Reserve;
 use writer::{Job, Writer};
 
 use crate::{
-    config::Limits,
+    config::{Limits, Owner},
     env::{Env, InjectedBug, Threads},
 };
-
-/// Who the log belongs to; written into every segment, so that a foreign file is never replayed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Identity {
-    pub(crate) cluster_id: u64,
-    pub(crate) member_id: u64,
-}
 
 /// Sizes, as the limits have them.
 #[derive(Clone, Copy, Debug)]
@@ -106,15 +99,15 @@ pub(crate) struct Wal {
 
 impl Wal {
     /// Opens or creates the log in `dir`, replaying what is there.
-    pub(crate) fn open(env: &Env, dir: &Path, identity: Identity, options: Options) -> Result<Self, WalError> {
-        let mut recovered = recovery::recover(&*env.disk, dir, identity, options)?;
+    pub(crate) fn open(env: &Env, dir: &Path, owner: Owner, options: Options) -> Result<Self, WalError> {
+        let mut recovered = recovery::recover(&*env.disk, dir, owner, options)?;
         if env.has(InjectedBug::ForgetVote) {
             recovered.index.vote = None;
         }
         let shared = Arc::new(Shared { index: Mutex::new(recovered.index), latency: Latency::default() });
         let (jobs, queue) = mpsc::channel(QUEUE_JOBS_MAX);
         let reserve = Arc::new(Reserve::open(&env.disk, dir, options.segment_bytes_first));
-        let writer = Writer::new(env, dir, identity, options, recovered.tail, shared.clone(), reserve.clone())?;
+        let writer = Writer::new(env, dir, owner, options, recovered.tail, shared.clone(), reserve.clone())?;
         // The writer is not told: it must remove no segment before a snapshot file holds its entries.
         if let Some(lost) = recovered.lost {
             shared.index.lock().purge(lost);

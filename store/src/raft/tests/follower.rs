@@ -22,7 +22,7 @@ use crate::{
     state_machine::{Position, StateMachine},
     storage::{
         persistence::{Persistence, incoming::Transfer},
-        wal::{Identity, Wal, failing_disk::FailingDisk},
+        wal::{Wal, failing_disk::FailingDisk},
     },
 };
 
@@ -59,7 +59,7 @@ impl Follower {
         let (dir, disk) = (tempfile::tempdir().unwrap(), FailingDisk::default());
         let env = Env { disk: Arc::new(disk.clone()), threads: Threads::None, ..Env::unreachable() };
         let options = Limits { segment_bytes_first: 64 << 10, ..Limits::default() }.into();
-        let wal = Wal::open(&env, &dir.path().join("wal"), Identity { cluster_id: 1, member_id: 2 }, options).unwrap();
+        let wal = Wal::open(&env, &dir.path().join("wal"), Owner { cluster_id: 1, member_id: 2 }, options).unwrap();
         let (state, persistence) =
             Persistence::open(env.clone(), dir.path(), Owner { cluster_id: 1, member_id: 2 }).unwrap();
         let persistence = Arc::new(persistence);

@@ -17,7 +17,7 @@ use std::{collections::BTreeMap, ops::Range, path::Path, sync::Arc};
 use bytes::{Bytes, BytesMut};
 
 use super::{
-    Identity, Options, Position, WalError,
+    Options, Owner, Position, WalError,
     index::{Index, Location},
     record::{HEADER, Header, Place, Record, aligned},
     segment::{SEGMENT_HEADER, SUFFIX, Segment, SegmentHeader, path_of},
@@ -48,12 +48,7 @@ pub(super) struct Recovered {
     pub(super) lost: Option<Position>,
 }
 
-pub(super) fn recover(
-    disk: &dyn Disk,
-    dir: &Path,
-    identity: Identity,
-    options: Options,
-) -> Result<Recovered, WalError> {
+pub(super) fn recover(disk: &dyn Disk, dir: &Path, owner: Owner, options: Options) -> Result<Recovered, WalError> {
     disk.create_folder(dir).map_err(|source| WalError::io(dir, source))?;
     let sequences = sequences(disk, dir)?;
     let mut index = Index::new(options.cache_bytes);
@@ -62,7 +57,7 @@ pub(super) fn recover(
     // One for all segments: memory that is new to the process takes longer to get than to fill.
     let mut buffer = BytesMut::new();
     for (at, sequence) in sequences.iter().enumerate() {
-        let read = Content::open(disk, dir, *sequence, identity, buffer)?;
+        let read = Content::open(disk, dir, *sequence, owner, buffer)?;
         if let Some(tail) = &tail {
             if *sequence != tail.sequence + 1 {
                 let what = format!("the segment before it, {:016x}, is missing", sequence - 1);
@@ -142,19 +137,13 @@ struct Content {
 }
 
 impl Content {
-    fn open(
-        disk: &dyn Disk,
-        dir: &Path,
-        sequence: u64,
-        identity: Identity,
-        mut bytes: BytesMut,
-    ) -> Result<Self, WalError> {
+    fn open(disk: &dyn Disk, dir: &Path, sequence: u64, owner: Owner, mut bytes: BytesMut) -> Result<Self, WalError> {
         let path = path_of(dir, sequence);
         let io = |source| WalError::io(&path, source);
         let file = disk.open(&path).map_err(io)?;
         bytes.resize(usize::try_from(file.length().map_err(io)?).unwrap_or(usize::MAX), 0);
         file.read_at(&mut bytes, 0).map_err(io)?;
-        let header = SegmentHeader::decode(&bytes, &path, identity)?;
+        let header = SegmentHeader::decode(&bytes, &path, owner)?;
         if header.sequence != sequence {
             return Err(WalError::corrupt(&path, 32, "its name and its header disagree"));
         }

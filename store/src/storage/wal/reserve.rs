@@ -116,7 +116,7 @@ pub(super) fn is_full(error: &io::Error) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Identity, Options};
+    use super::super::{Options, Owner};
     use super::*;
     use crate::env::Env;
 
@@ -125,7 +125,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let options = Options::from(crate::config::Limits { segment_bytes_first: 8 << 10, ..Default::default() });
         let env = Env::unreachable();
-        let wal = Wal::open(&env, dir.path(), Identity { cluster_id: 7, member_id: 1 }, options).unwrap();
+        let wal = Wal::open(&env, dir.path(), Owner { cluster_id: 7, member_id: 1 }, options).unwrap();
         assert!(wal.fill_reserve().await.unwrap() && !wal.has_extra_reserve());
         for _ in 0..=EXTRA_SEGMENTS {
             wal.extend_reserve().await.unwrap();

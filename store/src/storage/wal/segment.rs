@@ -16,7 +16,7 @@ use crc32fast::Hasher;
 use parking_lot::Mutex;
 
 use super::{
-    Identity, WalError,
+    Owner, WalError,
     record::{Entry, HEADER, Header, Place, Record},
 };
 use crate::{
@@ -33,7 +33,8 @@ const VERIFIED_AT_ONCE: usize = 256 << 10;
 /// What a segment says about itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SegmentHeader {
-    pub(super) identity: Identity,
+    /// Written into every segment, so that a foreign file is never replayed.
+    pub(super) owner: Owner,
     pub(super) sequence: u64,
     pub(super) salt: u64,
     pub(super) previous: u32,
@@ -45,8 +46,8 @@ impl SegmentHeader {
         let mut out = [0; SEGMENT_HEADER];
         out[0..8].copy_from_slice(&MAGIC);
         out[8..12].copy_from_slice(&FORMAT.to_le_bytes());
-        out[16..24].copy_from_slice(&self.identity.cluster_id.to_le_bytes());
-        out[24..32].copy_from_slice(&self.identity.member_id.to_le_bytes());
+        out[16..24].copy_from_slice(&self.owner.cluster_id.to_le_bytes());
+        out[24..32].copy_from_slice(&self.owner.member_id.to_le_bytes());
         out[32..40].copy_from_slice(&self.sequence.to_le_bytes());
         out[40..48].copy_from_slice(&self.salt.to_le_bytes());
         out[48..56].copy_from_slice(&self.batch.to_le_bytes());
@@ -56,7 +57,7 @@ impl SegmentHeader {
         out
     }
 
-    pub(super) fn decode(bytes: &[u8], path: &Path, identity: Identity) -> Result<Self, WalError> {
+    pub(super) fn decode(bytes: &[u8], path: &Path, owner: Owner) -> Result<Self, WalError> {
         let Some(bytes) = bytes.first_chunk::<SEGMENT_HEADER>() else {
             return Err(WalError::corrupt(path, 0, "shorter than its header"));
         };
@@ -73,12 +74,12 @@ impl SegmentHeader {
         if half(8) != FORMAT || crc32fast::hash(&bytes[..60]) != half(60) {
             return Err(WalError::corrupt(path, 0, "bad segment header"));
         }
-        let found = Identity { cluster_id: word(16), member_id: word(24) };
-        if found != identity {
+        let found = Owner { cluster_id: word(16), member_id: word(24) };
+        if found != owner {
             let (found_cluster, found_member) = (found.cluster_id, found.member_id);
             return Err(WalError::Foreign { path: path.to_path_buf(), found_cluster, found_member });
         }
-        Ok(Self { identity: found, sequence: word(32), salt: word(40), previous: half(56), batch: word(48) })
+        Ok(Self { owner: found, sequence: word(32), salt: word(40), previous: half(56), batch: word(48) })
     }
 }
 

@@ -14,7 +14,7 @@ fn env() -> Env {
     Env::unreachable()
 }
 
-const IDENTITY: Identity = Identity { cluster_id: 7, member_id: 1 };
+const OWNER: Owner = Owner { cluster_id: 7, member_id: 1 };
 const SMALL: Options = Options { segment_bytes_first: 8 << 10, segment_bytes_max: 16 << 10, cache_bytes: 2 << 10 };
 
 fn entry(term: u64, index: u64) -> Entry {
@@ -44,7 +44,7 @@ async fn all(wal: &Wal) -> Vec<Entry> {
 }
 
 fn open(dir: &TempDir) -> Result<Wal, WalError> {
-    Wal::open(&env(), dir.path(), IDENTITY, SMALL)
+    Wal::open(&env(), dir.path(), OWNER, SMALL)
 }
 
 fn segments(dir: &TempDir) -> Vec<PathBuf> {
@@ -212,7 +212,7 @@ async fn damage_in_what_was_acknowledged_last_is_no_torn_write() {
 async fn a_busy_log_is_not_flushed_for_a_seal_and_a_quiet_one_is_sealed() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let env = Env { random: Arc::new(|| 7), ..env() };
-    let [asked, unasked] = dirs.each_ref().map(|dir| Wal::open(&env, dir.path(), IDENTITY, SMALL).unwrap());
+    let [asked, unasked] = dirs.each_ref().map(|dir| Wal::open(&env, dir.path(), OWNER, SMALL).unwrap());
     let differ = || fs::read(&segments(&dirs[0])[0]).unwrap() != fs::read(&segments(&dirs[1])[0]).unwrap();
     for wal in [&asked, &unasked] {
         wal.save_vote(Vote { term: 1, node_id: 1, committed: true }).await.unwrap();
@@ -255,7 +255,7 @@ async fn foreign_and_newer_files_are_refused() {
     let wal = open(&dir).unwrap();
     append(&wal, vec![entry(1, 0)]).await;
     wal.close().await;
-    let other = Identity { member_id: 2, ..IDENTITY };
+    let other = Owner { member_id: 2, ..OWNER };
     assert!(matches!(Wal::open(&env(), dir.path(), other, SMALL), Err(WalError::Foreign { found_member: 1, .. })));
     let file = fs::OpenOptions::new().write(true).open(&segments(&dir)[0]).unwrap();
     file.write_all_at(&2u32.to_le_bytes(), 8).unwrap();
@@ -272,7 +272,7 @@ async fn foreign_and_newer_files_are_refused() {
 #[tokio::test(flavor = "multi_thread")]
 async fn waiting_appends_share_a_flush_and_complete_in_order() {
     let dir = tempfile::tempdir().unwrap();
-    let wal = Wal::open(&env(), dir.path(), IDENTITY, crate::config::Limits::default().into()).unwrap();
+    let wal = Wal::open(&env(), dir.path(), OWNER, crate::config::Limits::default().into()).unwrap();
     let (tx, mut rx) = mpsc::channel(5000);
     for index in 0..5000 {
         let tx = tx.clone();
@@ -299,7 +299,7 @@ async fn what_could_not_be_written_or_flushed_is_never_acknowledged_and_ends_the
         let dir = tempfile::tempdir().unwrap();
         let disk = FailingDisk::default();
         let failing = Env { disk: Arc::new(disk.clone()), threads, ..env() };
-        let wal = Wal::open(&failing, dir.path(), IDENTITY, SMALL).unwrap();
+        let wal = Wal::open(&failing, dir.path(), OWNER, SMALL).unwrap();
         append(&wal, (0..10).map(|index| entry(1, index)).collect()).await;
         disk.fail(what);
         let (told, mut answer) = mpsc::channel(1);
@@ -363,7 +363,7 @@ async fn a_log_of_any_bytes_gives_what_was_written_or_is_refused() {
 #[tokio::test]
 async fn a_torn_batch_that_purges_what_it_appends_is_no_damage() {
     let dir = tempfile::tempdir().unwrap();
-    let wal = Wal::open(&Env { threads: Threads::None, ..env() }, dir.path(), IDENTITY, SMALL).unwrap();
+    let wal = Wal::open(&Env { threads: Threads::None, ..env() }, dir.path(), OWNER, SMALL).unwrap();
     append(&wal, (0..20).map(|index| entry(2, index)).collect()).await;
     let first = segments(&dir).pop().unwrap();
     let before = fs::read(&first).unwrap();
@@ -402,7 +402,7 @@ fn vote(term: u64) -> Vote {
 async fn a_start_passes_over_damage_only_with_the_last_vote_and_every_uncommitted_entry() {
     let dir = tempfile::tempdir().unwrap();
     let options = Options { segment_bytes_first: 4096, segment_bytes_max: 4096, ..SMALL };
-    let open = || Wal::open(&Env { threads: Threads::None, ..env() }, dir.path(), IDENTITY, options);
+    let open = || Wal::open(&Env { threads: Threads::None, ..env() }, dir.path(), OWNER, options);
     let wal = open().unwrap();
     // Each leader replaces the last two entries of the one before.
     for term in 1..=6 {

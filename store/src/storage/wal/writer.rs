@@ -11,7 +11,7 @@ use std::{
 use tokio::sync::{mpsc, oneshot};
 
 use super::{
-    Done, Entry, Identity, Options, Position, Shared, Vote, WalError,
+    Done, Entry, Options, Owner, Position, Shared, Vote, WalError,
     index::Location,
     preparer::{Preparer, Spare},
     record::{self, Place, Record},
@@ -90,7 +90,7 @@ struct Active {
 pub(super) struct Writer {
     env: Env,
     dir: PathBuf,
-    identity: Identity,
+    owner: Owner,
     options: Options,
     shared: Arc<Shared>,
     preparer: Preparer,
@@ -127,7 +127,7 @@ impl Writer {
     pub(super) fn new(
         env: &Env,
         dir: &Path,
-        identity: Identity,
+        owner: Owner,
         options: Options,
         tail: Option<Tail>,
         shared: Arc<Shared>,
@@ -143,7 +143,7 @@ impl Writer {
             }
             None => {
                 let spare = preparer.take(first, first).map_err(io)?;
-                let header = SegmentHeader { identity, sequence: 1, salt: (env.random)(), previous: 0, batch: 1 };
+                let header = SegmentHeader { owner, sequence: 1, salt: (env.random)(), previous: 0, batch: 1 };
                 let active = install(&*env.disk, dir, spare, header).map_err(io)?;
                 shared.index.lock().add_segment(1, active.segment.clone());
                 (active, 0, 0, BTreeMap::from([(1, None)]))
@@ -157,7 +157,7 @@ impl Writer {
         Ok(Self {
             env: env.clone(),
             dir: dir.to_path_buf(),
-            identity,
+            owner,
             options,
             shared,
             preparer,
@@ -413,7 +413,7 @@ impl Writer {
         };
         let sequence = self.active.sequence + 1;
         let header = SegmentHeader {
-            identity: self.identity,
+            owner: self.owner,
             sequence,
             salt: (self.env.random)(),
             previous: self.crc,

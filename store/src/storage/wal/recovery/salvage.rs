@@ -6,7 +6,7 @@ use std::path::Path;
 
 use bytes::BytesMut;
 
-use super::{Content, HEADER, Identity, Record, SEGMENT_HEADER, WalError, aligned, sequences};
+use super::{Content, HEADER, Owner, Record, SEGMENT_HEADER, WalError, aligned, sequences};
 use crate::{
     env::Disk,
     storage::wal::{Entry, Position},
@@ -24,15 +24,10 @@ pub(crate) enum Part {
 }
 
 /// Hands over every part of a log.
-pub(crate) fn salvage(
-    disk: &dyn Disk,
-    dir: &Path,
-    identity: Identity,
-    mut take: impl FnMut(Part),
-) -> Result<(), WalError> {
+pub(crate) fn salvage(disk: &dyn Disk, dir: &Path, owner: Owner, mut take: impl FnMut(Part)) -> Result<(), WalError> {
     let mut last_crc = None;
     for sequence in sequences(disk, dir)? {
-        let content = match Content::open(disk, dir, sequence, identity, BytesMut::new()) {
+        let content = match Content::open(disk, dir, sequence, owner, BytesMut::new()) {
             Err(WalError::Corrupt { .. }) => continue,
             opened => opened?,
         };
