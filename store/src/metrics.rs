@@ -32,7 +32,13 @@ use process::Process;
 impl Store {
     /// Adds this member's metrics, under etcd's names.
     pub fn register_metrics(&self, registry: &mut Registry) {
-        register(&self.inner, registry);
+        let replica = &self.inner.replica;
+        let help = "Latency of the log's fsync calls";
+        registry.register("etcd_disk_wal_fsync_duration_seconds", help, replica.wal.fsync_histogram());
+        replica.peers.rtt_samples.register(registry);
+        registry.register_collector(Box::new(Member(Arc::downgrade(&self.inner))));
+        registry.register_collector(Box::new(Calls));
+        registry.register_collector(Box::new(Process));
     }
 
     /// The files that this member has found damaged, each with whether it is repaired. Those that are stay for ten minutes.
@@ -40,15 +46,6 @@ impl Store {
         let findings = self.inner.persistence.findings.lock();
         findings.files.iter().map(|(path, repaired)| (path.clone(), repaired.is_some())).collect()
     }
-}
-
-fn register(store: &Arc<Inner>, registry: &mut Registry) {
-    let help = "Latency of the log's fsync calls";
-    registry.register("etcd_disk_wal_fsync_duration_seconds", help, store.replica.wal.fsync_histogram());
-    store.replica.peers.rtt_samples.register(registry);
-    registry.register_collector(Box::new(Member(Arc::downgrade(store))));
-    registry.register_collector(Box::new(Calls));
-    registry.register_collector(Box::new(Process));
 }
 
 #[derive(Debug)]

@@ -253,21 +253,11 @@ fn apply(machine: &StateMachine, entry: Entry) -> Result<(), Failure> {
 /// Makes the state the beginning of a new group in an empty directory: its only member starts there as after a restart.
 /// The directory is complete once this returns, and no member can start in it before.
 pub fn plant(dir: &Path, view: &View, seed_member: &SeedMember, skip: i64) -> Result<Contents, RestoreError> {
-    plant_revised(dir, view, seed_member, skip, &|_| None)
+    plant_with_row(dir, view, seed_member, skip, &|_| None, None)
 }
 
-/// The same, with the values that `revise` returns in place of the current ones.
-pub fn plant_revised(
-    dir: &Path,
-    view: &View,
-    seed_member: &SeedMember,
-    skip: i64,
-    revise: &dyn Fn(&KeyValue) -> Option<Vec<u8>>,
-) -> Result<Contents, RestoreError> {
-    plant_with_row(dir, view, seed_member, skip, revise, None)
-}
-
-/// The same, and a key has the given value whether or not the state has it.
+/// Like [`plant`], with the values that `revise` returns in place of the current ones. The key of `row` gets its value whether or
+/// not the state has it.
 pub fn plant_with_row(
     dir: &Path,
     view: &View,
