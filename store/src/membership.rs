@@ -371,11 +371,11 @@ impl Cluster {
     }
 
     /// Takes a member that is gone out of the group; one with a vote first loses that to a learner that comes in its place.
-    pub(crate) async fn retire_former(&self, former: u64, heir: u64) -> bool {
-        if self.replica.is_voter(former) {
-            return self.replace_voter(former, heir).await;
+    pub(crate) async fn retire_previous(&self, previous: u64, heir: u64) -> bool {
+        if self.replica.is_voter(previous) {
+            return self.replace_voter(previous, heir).await;
         }
-        self.change(ChangeMembers::RemoveNodes([former].into())).await.is_ok()
+        self.change(ChangeMembers::RemoveNodes([previous].into())).await.is_ok()
     }
 
     /// Whether a member belongs to the group, by the word of a leader with whom a quorum agrees.

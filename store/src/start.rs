@@ -61,7 +61,7 @@ impl Store {
         boxed(config, None).await
     }
 
-    /// The same in an environment of the caller's: what simulations do.
+    /// Like [`Store::start`], in the caller's environment. Simulations use it.
     pub async fn start_in(config: Config, env: Env) -> Result<Self, StartError> {
         boxed(config, Some(env)).await
     }
@@ -141,9 +141,12 @@ async fn open_files(
 ) -> Result<(Wal, StateMachine, Arc<Persistence>), StartError> {
     let owner = Owner { cluster_id: config.cluster_id, member_id: config.member_id };
     Persistence::check_version(&*env.disk, dir.path(), owner)?;
-    let (files, path) = (env.clone(), dir.path().to_path_buf());
+    let files = env.clone();
+    let path = dir.path().to_path_buf();
     let state = env.threads.run(move || Persistence::open(files, &path, owner));
-    let (files, path, options) = (env.clone(), dir.wal(), config.limits.into());
+    let files = env.clone();
+    let path = dir.wal();
+    let options = config.limits.into();
     let wal = env.threads.run(move || Wal::open(&files, &path, owner, options));
     let (state, wal) = tokio::join!(biased; state, wal);
     let ((state, persistence), wal) = (state.map_err(did_not_start)??, wal.map_err(did_not_start)??);
@@ -154,7 +157,8 @@ async fn open_files(
 
 /// Times one flush, so that the timeouts of the first election fit the disk. A disk that fails is reported by `open_files`.
 async fn time_a_flush(env: &Env, dir: &DataDir) -> Duration {
-    let (disk, path) = (env.disk.clone(), dir.path().to_path_buf());
+    let disk = env.disk.clone();
+    let path = dir.path().to_path_buf();
     let flush = env.threads.run(move || {
         let begun = Instant::now();
         disk.flush_folder(&path).map_or(Duration::ZERO, |()| begun.elapsed() + disk.flush_time())

@@ -80,7 +80,7 @@ fn answer(waiters: Vec<Waiter>, result: &Result<(), Error>) {
     }
 }
 
-/// What a leader's request to its followers gives.
+/// The result of a leader's request to its followers.
 type Confirmation = Shared<BoxFuture<'static, Result<ReadIndexResponse, Error>>>;
 
 /// The leader's rounds of heartbeats for reads.

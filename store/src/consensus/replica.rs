@@ -195,7 +195,7 @@ impl Replica {
             // Found out meanwhile: what the others have made of the command is not known.
             _ if tells_of_keys && self.state.is_corrupt() => Err(self.proposals.failed(Error::Timeout)),
             Some(command_response::Body::Error(error)) => Err(match error.into() {
-                // Its client knows of no request IDs, but knows what to do about an outcome that is unknown.
+                // This client knows of no request IDs, but knows what to do about an outcome that is unknown.
                 Error::AnswerForgotten if proposal.request_id.is_none() => self.proposals.failed(Error::Timeout),
                 error => error,
             }),

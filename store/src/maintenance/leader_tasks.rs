@@ -66,7 +66,7 @@ pub(crate) async fn run(cluster: Weak<Cluster>) {
         checks.look(&cluster);
         finish_change(&cluster, &mut changing_since).await;
         promote_learners(&cluster, &mut in_sync_since).await;
-        retire_former_selves(&cluster).await;
+        retire_previous_selves(&cluster).await;
         lost.look(&cluster).await;
         handover.look(&cluster).await;
     }
@@ -143,16 +143,16 @@ async fn promote_learners(cluster: &Arc<Cluster>, since: &mut Option<(BTreeSet<u
 }
 
 /// A member that lost its data and came back under a new id needs its old place no more, once it has caught up.
-async fn retire_former_selves(cluster: &Cluster) {
+async fn retire_previous_selves(cluster: &Cluster) {
     let nodes = cluster.replica.nodes();
     let in_sync = cluster.replica.in_sync();
     for (id, info) in &nodes {
-        let Some(former) = info.replaces.filter(|former| nodes.contains_key(former)) else { continue };
+        let Some(previous) = info.replaces.filter(|previous| nodes.contains_key(previous)) else { continue };
         let is_voter = cluster.replica.is_voter(*id);
-        if (in_sync.contains(id) || is_voter) && !cluster.replica.is_alive(former) {
-            let retired = cluster.retire_former(former, *id).await;
+        if (in_sync.contains(id) || is_voter) && !cluster.replica.is_alive(previous) {
+            let retired = cluster.retire_previous(previous, *id).await;
             tracing::info!(
-                former = format!("{former:016x}"),
+                former = format!("{previous:016x}"),
                 now = format!("{id:016x}"),
                 retired,
                 "a member rejoined with a new ID"

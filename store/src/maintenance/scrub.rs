@@ -61,7 +61,8 @@ async fn scrub(compactor: &Compactor, had_snapshot: bool, with_checkpoint: bool)
     }
     let needs_snapshot =
         !damaged.is_empty() || persistence.saved().map(|at| at.index) < replica.wal.purged().map(|at| at.index);
-    let (disk, config) = (replica.env.disk.clone(), replica.config.clone());
+    let disk = replica.env.disk.clone();
+    let config = replica.config.clone();
     if let Err(error) = replica.env.threads.run(move || data_dir::verify_stamp(&*disk, &config)).await?
         && !is_shortage(&error)
     {

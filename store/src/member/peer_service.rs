@@ -44,7 +44,7 @@ const FORWARDED_MAX: usize = 256;
 
 /// A disk is taken to hang when a flush has lasted so long. The limit grows with the measured latency.
 const FLUSH_HANGS: Duration = Duration::from_millis(500);
-/// Between two looks at a disk that hangs.
+/// The pause between two looks at a disk that hangs.
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
 /// The service of one member.

@@ -38,7 +38,7 @@ const GATHER_MAX: Duration = Duration::from_millis(5);
 /// What became of a proposal.
 #[derive(Debug)]
 pub(crate) enum Attempt {
-    /// It was applied, with this result.
+    /// The command was applied, with this result.
     Applied(CommandResponse),
     /// It may be in somebody's log, or not.
     Unknown,

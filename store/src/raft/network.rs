@@ -317,7 +317,8 @@ impl NetStreamAppend<Types> for Peer {
                 let frame = frame.inspect_err(|error| tracing::error!(parent: &span, %error, "cannot encode entries"));
                 std::future::ready(frame.ok())
             });
-            let (mut client, frames) = (self.client()?, opening.map(|()| frames));
+            let mut client = self.client()?;
+            let frames = opening.map(|()| frames);
             let opened = tokio::time::timeout(self.peers.latency.at_least(CALL_TIMEOUT), client.append(frames)).await;
             let stream = opened.map_err(unreachable)?.map_err(unreachable)?;
             Ok(Box::pin(answers(stream.into_inner(), follower)) as BoxStream<'s, _>)

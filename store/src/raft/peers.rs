@@ -24,7 +24,7 @@ const CLIENTS_WAIT: Duration = Duration::from_millis(20);
 
 /// Names the peer in what is logged during a call or a stream, in either direction. A stream has one span for all its messages.
 pub(crate) fn span(peer: u64) -> tracing::Span {
-    // Without a parent: a stream outlives the request that opened it.
+    // The span has no parent, since a stream outlives the request that opened it.
     tracing::error_span!(parent: None, "raft_peer", peer = %format_args!("{peer:016x}"))
 }
 

@@ -40,7 +40,7 @@ pub(super) async fn stream(store: &Store) -> Result<Response<Replies<SnapshotRes
     Ok(response)
 }
 
-/// The blocks, and then the trailer by which etcd's clients know that they have everything.
+/// Yields the blocks, and then the trailer by which etcd's clients know that they have everything.
 fn with_trailer(
     blocks: impl Stream<Item = io::Result<Bytes>> + Send,
 ) -> impl Stream<Item = io::Result<(Bytes, bool)>> + Send {

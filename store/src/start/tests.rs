@@ -271,7 +271,7 @@ async fn a_leader_whose_transfer_fails_leads_again() {
 #[tokio::test(start_paused = true)]
 async fn a_successor_does_not_wait_for_the_lease() {
     let cluster = Cluster::three(1).await;
-    // Member 3 is told nothing, so it learns of the transfer from the request for its vote.
+    // Member 3 gets no notice, so it learns of the transfer from the request for its vote.
     let leader = &cluster.members[&1].inner.replica;
     let request = TransferLeaderRequest::new(log_storage::vote(&leader.wal).unwrap(), 2, None);
     cluster.ports.lock().remove(&1);

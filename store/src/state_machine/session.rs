@@ -266,7 +266,9 @@ mod tests {
             assert!(sessions.admits(request_id(1 + n % 32, 1 + n / 32, 0)));
             sessions.record(1 + n % 32, 1 + n / 32, 0, n, &CommandResponse::default());
         }
-        let (new, repeated, acknowledging) = (request_id(1, 9999, 1), request_id(1, 7, 0), request_id(1, 9999, 2));
+        let new = request_id(1, 9999, 1);
+        let repeated = request_id(1, 7, 0);
+        let acknowledging = request_id(1, 9999, 2);
         assert_eq!([new, repeated, acknowledging].map(|request_id| sessions.admits(request_id)), [false, true, true]);
     }
 

@@ -125,7 +125,8 @@ impl Persistence {
             checkpoint = Rows::Lost { closing: None };
         }
         let size_on_disk = AtomicU64::new(if let Rows::Open(rows) = &checkpoint { rows.size_on_disk() } else { 0 });
-        let (checkpoint, saved) = (RateLimitedLock::new(checkpoint), Mutex::new(saved));
+        let checkpoint = RateLimitedLock::new(checkpoint);
+        let saved = Mutex::new(saved);
         let (naming, incoming, findings) = Default::default();
         let rows = state_dir;
         Ok((machine, Self { env, snapshot, owner, rows, checkpoint, size_on_disk, saved, naming, incoming, findings }))
@@ -258,7 +259,8 @@ impl Persistence {
     }
 
     fn rewrite_rows(&self, outline: &Outline, rate_limit: &mut RateLimit<'_>) -> Result<(), CheckpointError> {
-        let (disk, fresh) = (&*self.env.disk, fresh(&self.rows));
+        let disk = &*self.env.disk;
+        let fresh = fresh(&self.rows);
         let mut rows = self.checkpoint.lock();
         if !matches!(*rows, Rows::Open(_)) {
             return Ok(());
@@ -330,7 +332,9 @@ impl Persistence {
     }
 
     async fn read_file(&self) -> Result<(), LoadError> {
-        let (disk, path, cluster_id) = (self.env.disk.clone(), self.snapshot.clone(), self.owner.cluster_id);
+        let disk = self.env.disk.clone();
+        let path = self.snapshot.clone();
+        let cluster_id = self.owner.cluster_id;
         let mut check = self.env.threads.run(move || Check::new(&*disk, &path, cluster_id)).await??;
         while let Some(rest) = self.env.threads.run(move || check.step()).await?? {
             check = rest;

@@ -182,7 +182,8 @@ impl Wal {
     /// Goes on in a new segment if the active one is damaged.
     pub(crate) async fn leave_damaged(&self, env: &Env) -> io::Result<()> {
         // Without its directory the writer would end the process, and with it the state in memory.
-        let (disk, dir) = (env.disk.clone(), self.dir.clone());
+        let disk = env.disk.clone();
+        let dir = self.dir.clone();
         self.threads.run(move || disk.list(&dir)).await??;
         let active = self.shared.index.lock().segments.values().next_back().cloned();
         if active.is_some_and(|active| active.damage.get().is_some()) { self.submit(Job::Roll).await } else { Ok(()) }

@@ -397,8 +397,8 @@ async fn a_learner_takes_the_place_of_a_lost_voter_and_not_before_it_is_lost() {
 async fn a_member_that_lost_its_data_takes_its_own_place() {
     let mut cluster = Cluster::three().await;
     let leader = cluster.leader().await;
-    let former = 1 + leader % 3;
-    let url = cluster.nodes[&former].config.peer_url.clone();
+    let previous = 1 + leader % 3;
+    let url = cluster.nodes[&previous].config.peer_url.clone();
     let member = |id: u64, learner: bool| store::Member {
         id,
         name: "back".into(),
@@ -406,15 +406,15 @@ async fn a_member_that_lost_its_data_takes_its_own_place() {
         client_urls: vec![url.clone()],
         learner,
     };
-    let options = store::JoinOptions { replaces: Some(former), feature_level: Some(store::command::FEATURE_LEVEL) };
+    let options = store::JoinOptions { replaces: Some(previous), feature_level: Some(store::command::FEATURE_LEVEL) };
     let refused = cluster.store(leader).member_join(member(9, true), options).await;
     assert_eq!(refused, Err(Error::PeerUrlExists), "somebody answers there");
-    cluster.kill(former).await;
-    let addresses = cluster.nodes[&former].config.clone();
+    cluster.kill(previous).await;
+    let addresses = cluster.nodes[&previous].config.clone();
     cluster.start_node_at(9, &addresses).await;
     cluster.store(leader).member_join(member(9, true), options).await.unwrap();
     cluster.until_voters(3).await;
-    until(async || cluster.store(leader).members().iter().all(|member| member.id != former)).await;
+    until(async || cluster.store(leader).members().iter().all(|member| member.id != previous)).await;
     // The others commit without it.
     until(async || cluster.store(9).members().iter().any(|member| member.id == 9 && !member.learner)).await;
     put(cluster.store(9), "by", "nine").await.unwrap();

@@ -2,8 +2,8 @@
 //!
 //! A read index needs a quorum whose members were in no later term than the leader at some moment after the read began (Raft thesis,
 //! section 6.4): then no later leader had been elected when it began. Heartbeats find that out. But a follower that says its term with
-//! its request, or when the leader asks for it, has told as much, and with the leader it is a majority of three. No clock is involved
-//! (docs/decisions/0034).
+//! its request, or when the leader asks for it, has confirmed as much, and with the leader it is a majority of three. No clock is
+//! involved (docs/decisions/0034).
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,8 @@ pub(crate) struct Witness {
 impl Witness {
     /// The index for the reads, if this member leads that term and the two need nobody else.
     pub(crate) async fn read_index(self, replica: &Replica) -> Option<u64> {
-        let (leader, any_two) = (replica.id(), replica.env.has(InjectedBug::TwoAreAQuorum));
+        let leader = replica.id();
+        let any_two = replica.env.has(InjectedBug::TwoAreAQuorum);
         // In one look, and not at the metrics, which may be behind.
         let index = replica.raft.with_raft_state(move |state| {
             let leads = state.server_state == ServerState::Leader && state.vote_ref().leader_id.term == self.term;

@@ -38,7 +38,7 @@ enum Phase {
     Delayed,
     /// The follower has lost its log, and the responses are still on their way.
     Reverted,
-    /// They arrive.
+    /// The delayed responses arrive.
     Delivered,
 }
 

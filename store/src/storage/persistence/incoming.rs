@@ -98,7 +98,8 @@ impl Persistence {
         if slot.as_ref().is_none_or(|incoming| incoming.heard.elapsed() < KEPT_FOR) {
             return Ok(());
         }
-        let (disk, path) = (self.env.disk.clone(), self.received_path());
+        let disk = self.env.disk.clone();
+        let path = self.received_path();
         let forget = move || {
             *slot = None;
             disk.remove(&path)
@@ -112,7 +113,9 @@ impl Persistence {
 
     async fn begin(&self, transfer: Transfer, at_hand: &View) -> io::Result<()> {
         let sink = SnapshotSink::new(self.owner.cluster_id).sharing(at_hand).released_on(self.env.threads);
-        let (disk, path, heard) = (self.env.disk.clone(), self.received_path(), Instant::now());
+        let disk = self.env.disk.clone();
+        let path = self.received_path();
+        let heard = Instant::now();
         self.with_slot(move |mut slot| {
             if slot.as_ref().is_some_and(|incoming| incoming.transfer.term > transfer.term) {
                 return Err(io::Error::other("a snapshot from a later leader is being received"));

@@ -105,7 +105,8 @@ async fn a_snapshot_file_of_a_newer_version_is_no_damage() {
 
 #[tokio::test]
 async fn a_checkpoint_of_a_newer_version_is_refused_and_kept() {
-    let (dir, env) = (tempfile::tempdir().unwrap(), Env::unreachable());
+    let dir = tempfile::tempdir().unwrap();
+    let env = Env::unreachable();
     let version = 2_u32.to_be_bytes();
     let meta = [crc32fast::hash(&version).to_be_bytes(), version].concat();
     let open_rows = || env.disk.rows(&dir.path().join("state")).unwrap();
@@ -251,7 +252,8 @@ async fn a_checkpoint_that_has_changed_on_the_disk_is_noticed_and_written_again(
     let view = put(&machine, 123_456_789);
     persistence.checkpoint(view.clone()).await.unwrap();
     let path = dir.path().join("state/db");
-    let (bytes, file) = (std::fs::read(&path).unwrap(), persistence.env.disk.open(&path).unwrap());
+    let bytes = std::fs::read(&path).unwrap();
+    let file = persistence.env.disk.open(&path).unwrap();
     for (at, _) in bytes.windows(9).enumerate().filter(|(_, key)| key == b"123456789") {
         file.write_at(b"0", at as u64).unwrap();
     }

@@ -18,7 +18,7 @@ const SUM: usize = 32;
 /// The greatest length of a trailer.
 const BYTES_MAX: usize = SECTOR + SUM;
 
-/// Makes the trailer of what goes by.
+/// Makes the trailer for the blocks that it is given.
 #[derive(Debug, Default)]
 pub(crate) struct TrailerWriter {
     sum: Sha256,
@@ -116,7 +116,8 @@ mod tests {
             let put = PutRequest { key: n.to_string().into(), ..PutRequest::default() };
             state.apply(1, n, &Command { body: Some(Body::Put(put)), ..Command::default() }).unwrap();
         }
-        let (mut writer, mut file) = (TrailerWriter::default(), Vec::new());
+        let mut writer = TrailerWriter::default();
+        let mut file = Vec::new();
         for block in SnapshotSource::new(state.view(), OWNER) {
             let block = block.unwrap();
             writer.take(&block);

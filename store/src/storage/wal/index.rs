@@ -111,7 +111,8 @@ impl Index {
     }
 
     pub(super) fn term_fingerprints(&self) -> Vec<EntryFingerprint> {
-        let (mut fingerprints, mut end) = (Vec::new(), self.slots.len());
+        let mut fingerprints = Vec::new();
+        let mut end = self.slots.len();
         for _ in 0..MARKED_TERMS {
             let Some(last) = end.checked_sub(1) else { break };
             let start = self.start_of_term(last);

@@ -49,7 +49,8 @@ struct Thread {
 impl Preparer {
     pub(super) fn start(env: &Env, dir: &Path, reserve: Arc<Reserve>) -> io::Result<Self> {
         let recycled: Arc<Mutex<Option<Spare>>> = Arc::default();
-        let (disk, dir) = (env.disk.clone(), dir.to_path_buf());
+        let disk = env.disk.clone();
+        let dir = dir.to_path_buf();
         let thread = match env.threads {
             Threads::System => Some(Thread::start(disk.clone(), dir.clone(), recycled.clone())?),
             Threads::None => None,

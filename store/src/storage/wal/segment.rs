@@ -114,14 +114,16 @@ impl Segment {
     /// Compares what a restart would read under this name with what was flushed.
     pub(super) async fn verify(&self, env: &Env, is_active: bool) -> io::Result<()> {
         let (length, expected) = self.flushed.lock().clone();
-        let (disk, path) = (env.disk.clone(), self.path.clone());
+        let disk = env.disk.clone();
+        let path = self.path.clone();
         let open = move || {
             let file = disk.open(&path)?;
             // The pages ahead of the writer stay, or it would have to read each before it writes to it.
             file.evict(if is_active { length } else { file.length()? });
             io::Result::Ok(file)
         };
-        let (file, mut found) = (env.threads.run(open).await??, Hasher::new());
+        let file = env.threads.run(open).await??;
+        let mut found = Hasher::new();
         for offset in (0..length).step_by(VERIFIED_AT_ONCE) {
             let file = file.clone();
             let read = move || {
