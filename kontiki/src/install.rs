@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use kontiki_admin::volume::lost_site;
 use kontiki_agent::AgentArgs;
 use kontiki_config::Service;
-use kontiki_host::{files, shutdown};
+use kontiki_host::{files::{self, PathContext as _}, shutdown};
 use kontiki_master::ServerArgs;
 use kontiki_pki::{
     identity::{Master, Node},
@@ -128,7 +128,7 @@ fn names_in(dir: &Path) -> Vec<OsString> {
 fn write(path: &str, text: &str, mode: u32) -> Result<()> {
     let path = Path::new(path);
     if let Some(dir) = path.parent() {
-        fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
+        fs::create_dir_all(dir).cannot("create", dir)?;
     }
     files::write_durably(path, text.as_bytes(), mode)
 }

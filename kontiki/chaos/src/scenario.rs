@@ -7,6 +7,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
+use kontiki_host::files::PathContext as _;
 use apimachinery::codec::yaml::file;
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 use serde_json::{Value, json};
@@ -122,7 +123,7 @@ impl Scenario {
         remove_unset(&mut document);
         let head = String::from_iter(comments.iter().map(|line| format!("# {line}\n")));
         fs::write(file, head + &serde_saphyr::to_string(&document)?)
-            .with_context(|| format!("cannot write {}", file.display()))
+            .cannot("write", file)
     }
 }
 

@@ -13,6 +13,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
+use kontiki_host::files::PathContext as _;
 use kontiki_access::cluster::{Cluster, clusters};
 use kontiki_host::process::Process;
 use linux::mountinfo;
@@ -44,7 +45,7 @@ pub(crate) fn remove_except(cluster: &Cluster, kept: &[OsString]) -> Result<()> 
     let lock = lock_machine();
     clusters::remove(cluster);
     drop(lock);
-    remove_files(&cluster.dir, kept).with_context(|| format!("cannot remove {}", cluster.dir.display()))
+    remove_files(&cluster.dir, kept).cannot("remove", &cluster.dir)
 }
 
 /// Waits until no other command of this machine chooses a subnet or a name.
@@ -123,7 +124,7 @@ pub(crate) fn end_host(cluster: &Cluster, host: &str) -> Result<()> {
     kill_all(|| found_on(cluster, host))?;
     let mut stopped = Vec::new();
     for (point, directory) in volumes::mounted(cluster, host) {
-        shut_down(&directory).with_context(|| format!("cannot stop the volume at {}", point.display()))?;
+        shut_down(&directory).cannot("stop the volume at", &point)?;
         stopped.push(point);
     }
     unmount_all(&cluster.host_dir(host))?;
@@ -227,7 +228,7 @@ fn subfolders(folder: &Path) -> Vec<PathBuf> {
 
 fn remove_cgroups(roots: &[PathBuf]) -> Result<()> {
     for root in roots {
-        remove_cgroup(root).with_context(|| format!("cannot remove the cgroup {}", root.display()))?;
+        remove_cgroup(root).cannot("remove the cgroup", root)?;
     }
     Ok(())
 }
@@ -263,6 +264,6 @@ fn unmount_all(dir: &Path) -> Result<()> {
 fn unmount(path: &Path) -> Result<()> {
     match umount2(path, MntFlags::MNT_DETACH) {
         Ok(()) | Err(nix::errno::Errno::EINVAL | nix::errno::Errno::ENOENT) => Ok(()),
-        Err(error) => Err(error).with_context(|| format!("cannot unmount {}", path.display())),
+        Err(error) => Err(error).cannot("unmount", path),
     }
 }

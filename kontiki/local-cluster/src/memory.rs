@@ -10,6 +10,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use kontiki_host::files::PathContext as _;
 use apimachinery::quantity::Quantity;
 use kontiki_access::cluster::{Cluster, Host};
 use linux::{capacity, cgroup_limit::Hierarchy};
@@ -145,7 +146,7 @@ fn group(cluster: &Cluster, host: &str) -> PathBuf {
 }
 
 fn create(directory: &Path) -> Result<()> {
-    fs::create_dir_all(directory).with_context(|| format!("cannot create the cgroup {}", directory.display()))
+    fs::create_dir_all(directory).cannot("create the cgroup", directory)
 }
 
 fn write(file: &Path, text: &str) -> Result<()> {

@@ -5,7 +5,8 @@
 
 use std::fs;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
+use kontiki_host::files::PathContext as _;
 use kontiki_access::cluster::Cluster;
 use linux::files::ignore_missing;
 
@@ -28,7 +29,7 @@ pub fn off(cluster: &Cluster, host: &str, run_dir: RunDir) -> Result<()> {
     down::end_host(cluster, &host.name)?;
     let run = cluster.host_dir(&host.name).join("agent/run");
     if run_dir == RunDir::Lost {
-        ignore_missing(fs::remove_dir_all(&run)).with_context(|| format!("cannot remove {}", run.display()))?;
+        ignore_missing(fs::remove_dir_all(&run)).cannot("remove", &run)?;
     }
     network::renew(cluster, host)
 }

@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use kontiki_access::cluster::Cluster;
-use kontiki_host::files;
+use kontiki_host::files::{self, PathContext as _};
 
 use crate::{down, program};
 
@@ -98,7 +98,7 @@ fn replace(target: &Path, new: &Path) -> Result<()> {
 
 fn remove(dir: &Path) -> Result<()> {
     if dir.exists() {
-        fs::remove_dir_all(dir).with_context(|| format!("cannot remove {}", dir.display()))
+        fs::remove_dir_all(dir).cannot("remove", dir)
     } else {
         Ok(())
     }

@@ -11,6 +11,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
+use kontiki_host::files::PathContext as _;
 use client::Kubeconfig;
 use kontiki_access::proxy_cache;
 use kontiki_host::process::Process;
@@ -93,7 +94,7 @@ fn proxy_command() -> Result<Command> {
 
 async fn start(mut command: Command, log: &Path, address: SocketAddr) -> Result<()> {
     let file = OpenOptions::new().create(true).append(true).open(log);
-    let file = file.with_context(|| format!("cannot write {}", log.display()))?;
+    let file = file.cannot("write", log)?;
     command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file).process_group(0);
     let mut proxy = command.spawn().context("cannot start the proxy")?;
     let deadline = Instant::now() + PROXY_START_TIMEOUT;

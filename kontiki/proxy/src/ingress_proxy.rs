@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr, num::NonZero, path::PathBuf};
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use clap::{ArgAction, Args, builder::BoolishValueParser};
 use ingress::{
     address_range,
@@ -11,7 +11,7 @@ use ingress::{
     table_watch::{self, Snapshot},
 };
 use ipnet::IpNet;
-use kontiki_host::{machine, shutdown};
+use kontiki_host::{files::PathContext as _, machine, shutdown};
 use serde::Deserialize;
 use tokio::sync::watch;
 
@@ -84,7 +84,7 @@ async fn serve(args: &IngressProxyArgs, threads: usize) -> Result<()> {
     }
     let proxy = Proxy::start(options)?;
     if let Some(path) = &args.table_file {
-        let file = read(path).with_context(|| format!("cannot read {}", path.display()))?;
+        let file = read(path).cannot("read", path)?;
         proxy.serve(&file.table, &Credentials::of_certificates(file.certificates));
     }
     let (sender, mut snapshots) = watch::channel(None::<Snapshot>);

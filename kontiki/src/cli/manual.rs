@@ -2,7 +2,8 @@
 
 use std::{fs, path::Path};
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
+use kontiki_host::files::PathContext as _;
 use clap::{Arg, Command, CommandFactory as _, builder::PossibleValuesParser};
 use clap_complete::Shell;
 use kontiki_chaos::suggestions;
@@ -67,7 +68,7 @@ fn fish_arguments(program: &Command) -> String {
 pub(super) fn write_pages(dir: &Path) -> Result<()> {
     let program = examples::attach(Cli::command());
     let written = fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(program, dir));
-    written.with_context(|| format!("cannot write the man pages to {}", dir.display()))
+    written.cannot("write the man pages to", dir)
 }
 
 #[cfg(test)]

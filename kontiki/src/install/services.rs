@@ -13,7 +13,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 use kontiki_config::Service;
-use kontiki_host::{files, process::Process};
+use kontiki_host::{files::{self, PathContext as _}, process::Process};
 use kontiki_local_cluster::program;
 use nix::sys::signal::Signal;
 use tokio::time::{Instant, sleep};
@@ -76,7 +76,7 @@ impl Manager {
 
     /// A text that changes when the program is replaced.
     pub(super) fn program_identity(&self) -> Result<String> {
-        let file = fs::metadata(&self.program).with_context(|| format!("cannot read {}", self.program.display()))?;
+        let file = fs::metadata(&self.program).cannot("read", &self.program)?;
         Ok(format!("{} {} {}.{}", self.program.display(), file.len(), file.mtime(), file.mtime_nsec()))
     }
 
@@ -158,7 +158,7 @@ impl Manager {
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"KONTIKI_")) {
             command.env_remove(name);
         }
-        let child = command.spawn().with_context(|| format!("cannot start {}", self.program.display()))?;
+        let child = command.spawn().cannot("start", &self.program)?;
         if service == Service::Server {
             // As its unit would. The agent protects itself.
             node_agent_runtime::runtime::protect_from_oom_killer(child.id());

@@ -15,7 +15,7 @@ use kontiki_access::admin::MasterDir;
 use kontiki_admin::leave;
 use kontiki_agent::AgentArgs;
 use kontiki_config::{Config, Service};
-use kontiki_host::files;
+use kontiki_host::files::{self, PathContext as _};
 use kontiki_local_cluster::down;
 use kontiki_master::{ServerArgs, leaving};
 use kontiki_pki::{identity::Node, join::token};
@@ -257,7 +257,7 @@ pub(super) fn remove_data(dir: &Path, kept: &[OsString]) -> Result<()> {
     for entry in entries {
         let path = entry.path();
         let removed = if entry.file_type()?.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
-        removed.with_context(|| format!("cannot remove {}", path.display()))?;
+        removed.cannot("remove", &path)?;
     }
     remove_if_empty(dir);
     Ok(())

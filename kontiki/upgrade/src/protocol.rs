@@ -8,7 +8,8 @@ use std::{
     path::Path,
 };
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
+use kontiki_host::files::PathContext as _;
 use digest_io::IoWrapper;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -55,7 +56,7 @@ impl Digest {
     pub fn of_file(path: &Path) -> Result<Self> {
         let mut hasher = IoWrapper(Sha256::new());
         let read = File::open(path).and_then(|mut file| io::copy(&mut file, &mut hasher));
-        read.with_context(|| format!("cannot read {}", path.display()))?;
+        read.cannot("read", path)?;
         Ok(Self::finish(hasher.0))
     }
 }

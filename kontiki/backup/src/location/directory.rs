@@ -9,7 +9,8 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Result, anyhow};
+use kontiki_host::files::PathContext as _;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::{
@@ -123,7 +124,7 @@ pub fn write(dir: &Path, name: &str, fill: impl FnOnce(&mut File) -> Result<()>)
         drop(fs::remove_file(&unfinished));
         match error.downcast_ref::<io::Error>() {
             Some(error) => Err(explain("write to", dir, error)),
-            None => Err(error).with_context(|| format!("cannot write {}", path.display())),
+            None => Err(error).cannot("write", &path),
         }
     })
 }

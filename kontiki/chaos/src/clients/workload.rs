@@ -13,6 +13,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
+use kontiki_host::files::PathContext as _;
 use kontiki_access::cluster::Cluster;
 use kontiki_host::process::Process;
 use nix::{
@@ -58,7 +59,7 @@ impl Workload {
     /// Starts it in a session of its own, with the cluster's kubeconfig and with its output in a file.
     pub(crate) fn start(command: &str, cluster: &Cluster, namespace: &str) -> Result<Self> {
         let log = record::folder(cluster)?.join("workload.log");
-        let output = File::create(&log).with_context(|| format!("cannot write {}", log.display()))?;
+        let output = File::create(&log).cannot("write", &log)?;
         let child = Command::new("setsid")
             .args(["sh", "-c", command])
             .env("KUBECONFIG", super::probes::shell::kubeconfig(cluster, namespace, false)?)

@@ -11,6 +11,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use kontiki_host::files::PathContext as _;
 use kontiki_access::cluster::Cluster;
 use kontiki_host::process::Process;
 use kontiki_local_cluster::down;
@@ -123,7 +124,7 @@ pub(crate) fn lacks(cluster: &Cluster, short: Short) -> Option<String> {
 pub(crate) fn confine(cluster: &Cluster, host: &str, short: Short, limit: u32, process: &Process) -> Result<()> {
     let Hierarchy { mount, version } = short.hierarchy()?;
     let group = group(&mount, cluster, host);
-    fs::create_dir_all(&group).with_context(|| format!("cannot create the cgroup {}", group.display()))?;
+    fs::create_dir_all(&group).cannot("create the cgroup", &group)?;
     if version == Version::V2 {
         node_agent_runtime::cgroup::delegate(&mount, group.strip_prefix(&mount)?, &[short.controller(version)])?;
     }
@@ -185,7 +186,7 @@ pub(crate) fn remove(cluster: &Cluster, host: &str, short: Short, back: &Path) -
             _ => {}
         }
     }
-    down::remove_cgroup(&group).with_context(|| format!("cannot remove the cgroup {}", group.display()))?;
+    down::remove_cgroup(&group).cannot("remove the cgroup", &group)?;
     remove_above(&group, &mount);
     Ok(())
 }
@@ -217,7 +218,7 @@ pub(crate) fn throttled(cluster: &Cluster, host: &str) -> Result<u64> {
 }
 
 fn counter(path: &Path, name: &str) -> Result<u64> {
-    let text = fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let text = fs::read_to_string(path).cannot("read", path)?;
     let count = text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
     count.with_context(|| format!("{} has no {name}", path.display()))
 }
@@ -233,7 +234,7 @@ fn data(cluster: &Cluster, host: &str) -> PathBuf {
 
 /// The number of the disk that a directory is on, as controllers want it: of the whole disk, not of a part of it.
 fn disk_of(folder: &Path) -> Result<String> {
-    let device = fs::metadata(folder).with_context(|| format!("cannot read {}", folder.display()))?.dev();
+    let device = fs::metadata(folder).cannot("read", folder)?.dev();
     let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
     let on_a_disk = fs::canonicalize(format!("/sys/dev/block/{major}:{minor}"));
     let device = on_a_disk.with_context(|| format!("{} is on no disk ({major}:{minor})", folder.display()))?;

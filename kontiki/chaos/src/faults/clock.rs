@@ -13,7 +13,7 @@ use kontiki_access::{
     cluster::{Cluster, Host},
     objects,
 };
-use kontiki_host::files;
+use kontiki_host::files::{self, PathContext as _};
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::timeout;
@@ -74,7 +74,7 @@ pub(crate) fn set(cluster: &Cluster, host: &str, ahead: SignedDuration) -> Resul
 /// Lets them take the machine's time again.
 pub(crate) fn reset(cluster: &Cluster, host: &str) -> Result<()> {
     let path = cluster.clock_file(host);
-    linux::files::ignore_missing(fs::remove_file(&path)).with_context(|| format!("cannot remove {}", path.display()))
+    linux::files::ignore_missing(fs::remove_file(&path)).cannot("remove", &path)
 }
 
 /// What shows that these masters have taken a wrong time: the last offset that each has logged.

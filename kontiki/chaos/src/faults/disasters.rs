@@ -9,6 +9,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use kontiki_host::files::PathContext as _;
 use kontiki_access::cluster::Cluster;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use serde::{Deserialize, Serialize};
@@ -81,7 +82,7 @@ impl Flip {
         match File::open(&self.file).and_then(|file| file.read_exact_at(&mut found, self.offset)) {
             Ok(()) => Ok(found == self.damaged),
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof) => Ok(false),
-            Err(error) => Err(error).with_context(|| format!("cannot read {}", self.file.display())),
+            Err(error) => Err(error).cannot("read", &self.file),
         }
     }
 
@@ -108,7 +109,7 @@ pub(crate) fn roll_back(host_dir: &Path) -> Result<()> {
 pub(super) fn remove_snapshot(host_dir: &Path) -> Result<()> {
     let copy = host_dir.join(SNAPSHOT);
     if copy.exists() {
-        fs::remove_dir_all(&copy).with_context(|| format!("cannot remove {}", copy.display()))?;
+        fs::remove_dir_all(&copy).cannot("remove", &copy)?;
     }
     Ok(())
 }

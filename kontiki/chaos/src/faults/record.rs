@@ -16,7 +16,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 use kontiki_access::cluster::Cluster;
-use kontiki_host::{files, process::Process};
+use kontiki_host::{files::{self, PathContext as _}, process::Process};
 use kontiki_local_cluster::{power, up::start};
 use linux::files::remove_all;
 use nix::{
@@ -299,7 +299,7 @@ fn wait_for_children(cluster: &Cluster) -> Result<()> {
 fn open_lock(cluster: &Cluster, name: &str) -> Result<File> {
     let path = folder(cluster)?.join(name);
     let file = OpenOptions::new().write(true).create(true).truncate(false).open(&path);
-    file.with_context(|| format!("cannot open {}", path.display()))
+    file.cannot("open", &path)
 }
 
 /// Held while faults are injected or healed: one command at a time. The kernel lets go of it when its holder ends.

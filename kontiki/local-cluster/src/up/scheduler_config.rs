@@ -5,9 +5,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use kontiki_access::cluster::Cluster;
-use kontiki_host::files;
+use kontiki_host::files::{self, PathContext as _};
 use kontiki_master::SchedulerConfig;
 
 use crate::kill;
@@ -32,7 +32,7 @@ pub(super) fn save(dir: &Path, given: Option<&SchedulerConfig>) -> Result<bool> 
         return Ok(false);
     };
     if given.text.is_empty() {
-        fs::remove_file(&path).with_context(|| format!("cannot remove {}", path.display()))?;
+        fs::remove_file(&path).cannot("remove", &path)?;
     } else {
         files::write_durably(&path, given.text.as_bytes(), 0o600)?;
     }

@@ -2,7 +2,8 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
+use kontiki_host::files::PathContext as _;
 use kontiki_access::cluster::Cluster;
 
 const PROGRAM: &str = "kontiki";
@@ -20,7 +21,7 @@ pub(super) fn keep_logs(cluster: &Cluster) -> Result<Option<std::path::PathBuf>>
     let dir =
         cluster.dir.with_added_extension(format!("logs-{}", apimachinery::clock::now().strftime("%Y%m%d-%H%M%S")));
     let created = std::os::unix::fs::DirBuilderExt::mode(&mut std::fs::DirBuilder::new(), 0o700).create(&dir);
-    created.with_context(|| format!("cannot create {}", dir.display()))?;
+    created.cannot("create", &dir)?;
     let id = |name: &str| std::env::var(name).ok()?.parse::<u32>().ok();
     let give_to_user = |path: &std::path::Path| std::os::unix::fs::lchown(path, id("SUDO_UID"), id("SUDO_GID"));
     for (log, name) in logs {

@@ -12,6 +12,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use kontiki_host::files::PathContext as _;
 use apimachinery::view::{
     View as _,
     core::v1::{Pod, Service},
@@ -134,7 +135,7 @@ impl Machines {
         let (from, mut avoided) = (Timestamp::now().checked_sub(began.elapsed())?, Vec::new());
         for host in self.cluster.workers().filter(|host| !(fault.loses_machines() && victims.contains(&host.name))) {
             let path = self.cluster.host_dir(&host.name).join("agent.log");
-            let log = File::open(&path).with_context(|| format!("cannot read {}", path.display()))?;
+            let log = File::open(&path).cannot("read", &path)?;
             let nodes = avoided_since(log, from)?;
             avoided.extend(nodes.iter().map(|node| format!("{} avoided {node}", host.name)));
         }
