@@ -131,7 +131,7 @@ impl Work<'_> {
             let key = Key::new(secret.namespace.as_str(), secret.name.as_str());
             let value = self.context.caches.typed::<Secret>(&key).and_then(|secret| secret.data?.remove("key"));
             let missing = || format!("create the Secret {key} with the Ceph user's key as its entry \"key\"");
-            value.map(|value| String::from_utf8_lossy(&value.0).into_owned()).ok_or_else(missing)
+            value.map(|value| String::from_utf8_lossy_owned(value.0)).ok_or_else(missing)
         });
         Ok(build!(SharedDirectory { share, secret_ref, key: key.transpose()?, handle: self.handle.to_owned() }))
     }

@@ -21,7 +21,7 @@ pub fn read_configuration(path: &Path) -> std::io::Result<String> {
         Ok(length) if length as u64 > CONFIGURATION_BYTES_MAX => {
             Err(std::io::Error::other(format!("{} is over 10 MiB", path.display())))
         }
-        Ok(_) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+        Ok(_) => Ok(String::from_utf8_lossy_owned(bytes)),
         Err(error) => Err(std::io::Error::new(error.kind(), format!("cannot read {}: {error}", path.display()))),
     }
 }

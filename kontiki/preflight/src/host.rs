@@ -34,7 +34,7 @@ impl Host {
 
     /// A file's text; empty if it cannot be read.
     pub(crate) fn read(&self, path: &str) -> String {
-        String::from_utf8_lossy(&fs::read(self.path(path)).unwrap_or_default()).into_owned()
+        String::from_utf8_lossy_owned(fs::read(self.path(path)).unwrap_or_default())
     }
 
     /// The names in a directory; none if it cannot be read.
@@ -69,7 +69,7 @@ fn run(program: &str, arguments: &[&str]) -> Output {
     if !output.status.success() {
         return Err(String::from_utf8_lossy(&output.stderr).trim().to_owned());
     }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    Ok(String::from_utf8_lossy_owned(output.stdout))
 }
 
 /// A machine with only these files and no programs. It exists as long as the directory is held.

@@ -191,7 +191,7 @@ impl Manager {
         } else {
             (log_file(service), fs::read(log_file(service)))
         };
-        let text = String::from_utf8_lossy(&output.unwrap_or_default()).into_owned();
+        let text = String::from_utf8_lossy_owned(output.unwrap_or_default());
         let lines: Vec<&str> = text.lines().collect();
         format!("The end of its log ({place}):\n  {}", lines[lines.len().saturating_sub(LOG_LINES)..].join("\n  "))
     }

@@ -272,7 +272,7 @@ fn account_file(root: BorrowedFd<'_>, path: &CStr) -> Result<String, String> {
         // A part of a line could hold a part of an ID.
         text.truncate(text.iter().rposition(|byte| *byte == b'\n').unwrap_or(0));
     }
-    Ok(String::from_utf8_lossy(&text).into_owned())
+    Ok(String::from_utf8_lossy_owned(text))
 }
 
 fn environment(setup: &ContainerSetup, identity: &Identity) -> Vec<String> {

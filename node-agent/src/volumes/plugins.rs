@@ -71,7 +71,7 @@ async fn read_secret(
     let name = reference.name.as_deref().unwrap_or_default();
     let secret = api.get(name).await.map_err(VolumeError::api("secret", name))?;
     let values = secret.data.unwrap_or_default().into_iter();
-    Ok(values.map(|(key, value)| (key, String::from_utf8_lossy(&value.0).into_owned())).collect_map())
+    Ok(values.map(|(key, value)| (key, String::from_utf8_lossy_owned(value.0))).collect_map())
 }
 
 /// Refuses a value that a helper program could take for an option or a separator. Some helpers are shell scripts.

@@ -25,7 +25,7 @@ pub(super) fn yaml(mut object: Value) -> String {
     }
     Unstructured::edit(&mut object).metadata().managed_fields().unset();
     Unstructured::edit(&mut object).metadata().resource_version().unset();
-    String::from_utf8_lossy(&apimachinery::codec::yaml::from_json(object.to_string().into_bytes())).into_owned()
+    String::from_utf8_lossy_owned(apimachinery::codec::yaml::from_json(object.to_string().into_bytes()))
 }
 
 pub(super) fn lines(old: &str, new: &str, deadline: Instant) -> Vec<Line> {

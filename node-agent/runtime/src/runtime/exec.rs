@@ -143,7 +143,7 @@ impl Runtime {
         for (stream, kept) in streams.iter().zip(&mut kept) {
             read_rest(stream, kept);
         }
-        let output = String::from_utf8_lossy(&kept.concat()).into_owned();
+        let output = String::from_utf8_lossy_owned(kept.concat());
         Ok(Ran { code: Some(code.unwrap_or(UNKNOWN_CODE)), output })
     }
 

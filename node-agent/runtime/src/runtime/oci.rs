@@ -53,7 +53,7 @@ async fn version(program: &str, flags: &[String]) -> Result<String, Error> {
     let ran = tokio::time::timeout(VERSION_TIMEOUT, command.output()).await;
     let ran = ran.map_err(|_| failed(format!("no response within {} s", VERSION_TIMEOUT.as_secs())))?;
     let output = ran.map_err(|error| failed(error.to_string()))?;
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let text = String::from_utf8_lossy_owned([output.stdout, output.stderr].concat());
     if !output.status.success() {
         let beginning: String = text.trim().chars().take(OUTPUT_MAX).collect();
         return Err(failed(format!("{}: {beginning}", output.status)));

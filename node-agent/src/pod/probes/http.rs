@@ -95,7 +95,7 @@ async fn exchange(
         {
             text.extend(frame.data_ref().into_iter().flatten().take(BODY_MAX - text.len()));
         }
-        Ok(Response::from_parts(head, String::from_utf8_lossy(&text).into_owned()))
+        Ok(Response::from_parts(head, String::from_utf8_lossy_owned(text)))
     });
     tokio::select! {
         biased;

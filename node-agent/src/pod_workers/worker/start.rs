@@ -275,7 +275,7 @@ impl Worker {
                 match message.is_empty() && falls_back {
                     true => crate::pod::container_logs::reader::last_lines(&log, limit.min(MESSAGE_FROM_LOG_MAX))
                         .unwrap_or_default(),
-                    false => String::from_utf8_lossy(&message).into_owned(),
+                    false => String::from_utf8_lossy_owned(message),
                 }
             });
             let message = read.await.unwrap_or_default();

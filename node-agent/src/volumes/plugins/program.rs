@@ -50,7 +50,7 @@ impl Outcome {
         let length = self.whole.metadata().map_or(0, |output| output.len().min(OUTPUT_MAX));
         let mut bytes = vec![0; usize::try_from(length).unwrap_or(0)];
         self.whole.read_exact_at(&mut bytes, 0).ok();
-        String::from_utf8_lossy(&bytes).into_owned()
+        String::from_utf8_lossy_owned(bytes)
     }
 
     /// An error with the program's output, unless it exited with one of these codes.

@@ -70,7 +70,7 @@ fn read_key(work: &Work, SecretReference { namespace, name, .. }: &SecretReferen
     let read = work.tokio.block_on(async { tokio::time::timeout(BRIEF, secrets.get(name)).await });
     let key = read.ok().and_then(|secret| secret.ok()?.data?.remove("key"));
     let key = key.ok_or_else(|| unmet(format!("cannot read the entry \"key\" of the Secret {namespace}/{name}")))?;
-    Ok(String::from_utf8_lossy(&key.0).into_owned())
+    Ok(String::from_utf8_lossy_owned(key.0))
 }
 
 fn shell(work: &Work, script: &str, path: &Path, limit: Duration) -> Result<(), VolumeError> {

@@ -97,7 +97,7 @@ pub(crate) fn run(
     }
     let text = |mut file: File| {
         let mut bytes = Vec::new();
-        file.rewind().and_then(|()| file.read_to_end(&mut bytes)).map(|_| String::from_utf8_lossy(&bytes).into_owned())
+        file.rewind().and_then(|()| file.read_to_end(&mut bytes)).map(|_| String::from_utf8_lossy_owned(bytes))
     };
     let (status, stdout, stderr) = (child.wait()?, text(stdout)?, text(stderr)?);
     // The very last line of `kubectl exec` only repeats the exit code.
