@@ -70,7 +70,7 @@ impl EvictionManager {
         let amounts = trash::count_as_free(&config.dir, capacity::of_node(&config.dir, &config.cgroup_root));
         let master = options.local_master.as_ref();
         let ballast = master.map_or(0, |master| ballast::size(&config.dir, &master.data_dir, &amounts));
-        Self::with(options, &amounts, ballast, master_memory::read(&config.dir.join(master_memory::RECORD)))
+        Self::with(options, &amounts, ballast, linux::files::read_number(config.dir.join(master_memory::RECORD)))
     }
 
     /// `held` is the memory that the last agent reserved for the master.

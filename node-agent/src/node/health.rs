@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use std::{fs, io};
+use std::fs;
 
 use node_agent_network::network::PodNetwork;
 use rustix::fs::StatVfsMountFlags;
@@ -95,13 +95,11 @@ fn is_suspicious(dir: &Path) -> bool {
 
 fn write_to(dir: &Path) -> Result<(), String> {
     let path = dir.join(TEST_NAME);
-    match fs::write(&path, [1; 4096]).and(fs::remove_file(&path)) {
-        // A pod's start creates the directories that are missing.
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(format!("cannot write to {}: {error}; repair that disk or free space on it", dir.display()))
-        }
-        _ => Ok(()),
-    }
+    let written = fs::write(&path, [1; 4096]).and(fs::remove_file(&path));
+
+    // A pod's start creates the directories that are missing.
+    linux::files::ignore_missing(written)
+        .map_err(|error| format!("cannot write to {}: {error}; repair that disk or free space on it", dir.display()))
 }
 
 /// Sets up the network of a pod, and removes it.

@@ -9,9 +9,8 @@ use std::path::{Path, PathBuf};
 
 /// The files that `log` was rotated to, oldest first.
 pub(crate) fn rotated_logs(log: &Path) -> Vec<PathBuf> {
-    let entries = log.parent().and_then(|directory| std::fs::read_dir(directory).ok()).into_iter().flatten().flatten();
-    let mut rotated =
-        Vec::from_iter(entries.map(|entry| entry.path()).filter(|path| path.file_stem() == log.file_name()));
+    let paths = log.parent().into_iter().flat_map(linux::files::paths_in);
+    let mut rotated = Vec::from_iter(paths.filter(|path| path.file_stem() == log.file_name()));
     rotated.sort();
     rotated
 }

@@ -67,8 +67,7 @@ pub(super) fn create(directory: &KubeletDir, uid: &str, volumes: &[(String, Path
 pub(super) fn remove(directory: &KubeletDir, uid: &str) -> io::Result<()> {
     let pod = directory.pod(uid);
     for kind in KINDS.map(|(kind, _)| pod.join(kind)) {
-        for entry in std::fs::read_dir(&kind).into_iter().flatten().flatten() {
-            let volume = entry.path();
+        for volume in files::paths_in(&kind) {
             mount_point::detach(&volume)?;
             if std::fs::remove_dir(&volume).is_err() {
                 // A privileged pod may have mounted something into it.

@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs::{self, File},
+    fs::File,
     io::{self, Read as _, Seek as _, SeekFrom},
     path::PathBuf,
     time::{Duration, Instant},
@@ -72,7 +72,7 @@ impl PodHistory {
         }
         let Some(pod) = pod else { return };
         let directory = format!("agent/log/pods/{}_{}", pod.name().replace('/', "_"), pod.uid());
-        let entries = |path: PathBuf| fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path());
+        let entries = |path: PathBuf| linux::files::paths_in(&path);
         let files = entries(cluster.host_dir(pod.host()).join(directory)).flat_map(entries);
         let logs = files.filter(|path| path.extension().is_some_and(|suffix| suffix == "log"));
         self.logs.extend(logs.filter_map(|path| File::open(&path).ok().map(|file| (path, file))));

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use apimachinery::view::View as _;
 use k8s_openapi::api::core::v1::Pod;
-use linux::files::{create_private_directory, ignore_missing, remove_all, write_durably};
+use linux::files::{create_private_directory, entries_if_present, ignore_missing, remove_all, write_durably};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -166,12 +166,8 @@ impl Records {
     /// All of them, each with whether it is complete.
     pub(super) fn read(&self) -> io::Result<Vec<(Attachment, bool)>> {
         let mut found = Vec::new();
-        let entries = match fs::read_dir(&self.0) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(found),
-            entries => entries?,
-        };
-        for entry in entries {
-            let path = entry?.path();
+        for entry in entries_if_present(&self.0)? {
+            let path = entry.path();
             let Some(state) = path.extension().filter(|it| *it == COMPLETE || *it == PENDING) else {
                 remove_all(&path)?;
                 continue;

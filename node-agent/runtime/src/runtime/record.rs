@@ -97,14 +97,9 @@ impl ContainerRecord {
 
     /// All containers of a pod; directories without a record were never complete.
     pub(super) fn read_all(pod_dir: &Path) -> io::Result<Vec<Self>> {
-        let entries = match fs::read_dir(pod_dir.join(CONTAINERS)) {
-            Ok(entries) => entries,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(error) => return Err(error),
-        };
         let mut records = Vec::new();
-        for entry in entries {
-            records.extend(read(&entry?.path().join(CONTAINER_FILE))?);
+        for entry in files::entries_if_present(&pod_dir.join(CONTAINERS))? {
+            records.extend(read(&entry.path().join(CONTAINER_FILE))?);
         }
         Ok(records)
     }

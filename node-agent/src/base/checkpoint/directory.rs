@@ -3,16 +3,15 @@
 //! Only changes are in memory: a file is read, changed and replaced as a whole.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use apimachinery::collect::CollectMap as _;
 use bytes::Bytes;
-use linux::files::remove_all;
+use linux::files::{create_private_directory, entries_if_present, remove_all};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
@@ -87,10 +86,7 @@ pub(super) fn set_aside_path(path: &Path) -> PathBuf {
 /// The names of the files, if all are sound.
 fn check(path: &Path, key: &Key) -> Result<BTreeSet<String>, String> {
     let mut found = BTreeSet::new();
-    let listed = match fs::read_dir(path).and_then(Iterator::collect::<io::Result<Vec<_>>>) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(found),
-        listed => listed.map_err(|error| format!("it cannot be listed: {error}"))?,
-    };
+    let listed = entries_if_present(path).map_err(|error| format!("it cannot be listed: {error}"))?;
     for entry in listed {
         let name = entry.file_name().to_string_lossy().into_owned();
         if entry.path().extension().is_some_and(|extension| extension == UNFINISHED) {
@@ -205,7 +201,7 @@ impl Directory {
         }
         let result = match entries.is_empty() {
             true => remove_all(&self.path.join(&file)).map(|()| 0),
-            false => (DirBuilder::new().recursive(true).mode(0o700).create(&self.path))
+            false => create_private_directory(&self.path)
                 .and_then(|()| self.key.store(&self.path, &file, entries.clone())),
         };
         match result {

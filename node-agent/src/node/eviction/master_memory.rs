@@ -32,10 +32,10 @@ pub(super) async fn run(context: &Context) {
     let (least, most) = eviction.settings.master_memory;
     loop {
         let held = most - eviction.lent.load(Relaxed);
-        if let Some(wanted) = read(wanted).map(|wanted| wanted.clamp(least, most)) {
+        if let Some(wanted) = files::read_number::<i64>(wanted).map(|wanted| wanted.clamp(least, most)) {
             let next = if wanted > held { held + withhold(context, wanted - held, &mut grow_at).await } else { wanted };
             let told = Some(next).filter(|next| *next < most);
-            if next != held || read(reserved) != told {
+            if next != held || files::read_number(reserved) != told {
                 let (reserved, record) = (reserved.clone(), context.config.dir.join(RECORD));
                 let save = move || write(&reserved, told).and_then(|()| write(&record, Some(next)));
                 match blocking(save).await {
@@ -97,10 +97,6 @@ fn huge_pages() -> i64 {
     capacity::huge_pages().values().sum::<u64>().cast_signed()
 }
 
-pub(super) fn read(path: &Path) -> Option<i64> {
-    std::fs::read_to_string(path).ok()?.trim().parse().ok()
-}
-
 /// After a power cut, an empty file would take from the pods what they have been lent.
 fn write(path: &Path, bytes: Option<i64>) -> io::Result<()> {
     let Some(bytes) = bytes else { return files::remove_all(path) };
@@ -126,7 +122,7 @@ mod tests {
         for release in Release::WITH_FORMAT_21 {
             for name in ["memory-wanted", "memory-reserved", RECORD] {
                 let released = release.dir().join(name);
-                let bytes = read(&released);
+                let bytes = files::read_number(&released);
                 assert_eq!(bytes, Some(448 << 20), "{name}");
 
                 let copy = dir.path().join(name);

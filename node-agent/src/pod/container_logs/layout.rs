@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use crate::base::files::create_private;
-use linux::files::remove_all;
+use linux::files::{paths_in, remove_all};
 use node_agent_runtime::runtime::ContainerStatus;
 use rustix::fs::{CWD, Mode, OFlags, RenameFlags, ResolveFlags, openat2, renameat_with};
 
@@ -116,8 +116,7 @@ pub(crate) fn remove_stale_links(pod_dir: &Path, container: &str) -> io::Result<
     let Some((links, relative)) = links_of(pod_dir) else { return Ok(()) };
     let below = relative.join(container);
     let is_stale = |path: &PathBuf| fs::read_link(path).is_ok_and(|to| to.starts_with(&below)) && !path.exists();
-    let paths = fs::read_dir(links).into_iter().flatten().flatten().map(|entry| entry.path());
-    paths.filter(is_stale).try_for_each(|path| remove_all(&path))
+    paths_in(&links).filter(is_stale).try_for_each(|path| remove_all(&path))
 }
 
 /// Removes a pod's logs and all links to them.

@@ -15,7 +15,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use linux::files::{remove_all, write_atomically};
+use linux::files::{paths_in, remove_all, write_atomically};
 use node_agent_runtime::runtime::Deadline;
 
 use crate::volumes::plugin::{Cutoff, sha256};
@@ -94,7 +94,7 @@ impl Guards {
         if kept.is_empty() {
             remove_all(&self.dir)?;
         }
-        for file in fs::read_dir(&self.dir).into_iter().flatten().flatten().map(|entry| entry.path()) {
+        for file in paths_in(&self.dir) {
             if file.extension().is_some() && !kept.contains(&file) {
                 remove_all(&file)?;
             }

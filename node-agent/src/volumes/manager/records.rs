@@ -51,12 +51,8 @@ pub(super) struct Publication {
 /// A record that cannot be read is an error: without it, its volume would be detached while it is mounted.
 pub(super) fn load(directory: &Path) -> io::Result<Records> {
     let mut records = Records::new();
-    let entries = match fs::read_dir(directory) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(records),
-        entries => entries?,
-    };
-    for entry in entries {
-        let path = entry?.path();
+    for entry in files::entries_if_present(directory)? {
+        let path = entry.path();
         if path.extension().is_none_or(|extension| extension != "json") {
             continue;
         }

@@ -231,7 +231,7 @@ fn iscsiadm(arguments: &[&str], codes: &[i32]) -> Result<(), VolumeError> {
 }
 
 fn entries(directory: &Path) -> std::vec::IntoIter<PathBuf> {
-    Vec::from_iter(fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())).into_iter()
+    Vec::from_iter(linux::files::paths_in(directory)).into_iter()
 }
 
 fn name_of(path: &Path) -> String {

@@ -34,11 +34,7 @@ impl LocalVolumes {
         };
         let mut contents = Vec::from_iter(claims.iter().map(describe));
 
-        let entries = match fs::read_dir(pool.directory()) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            entries => entries?.collect::<io::Result<_>>()?,
-        };
-        for entry in entries {
+        for entry in linux::files::entries_if_present(pool.directory())? {
             let name = entry.file_name().to_string_lossy().into_owned();
             let is_listed = name.split_once('.').is_some_and(|(handle, _)| claims.contains_key(handle));
             let is_empty = fs::read_dir(entry.path()).is_ok_and(|mut entries| entries.next().is_none());

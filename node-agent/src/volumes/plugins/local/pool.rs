@@ -25,13 +25,13 @@ pub(in crate::volumes) mod trash;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use apimachinery::collect::CollectMap as _;
 use apimachinery::quantity::Quantity;
 use kontiki_api::local_storage::{Form, SNAPSHOT_PREFIX, Stored, image_size};
-use linux::files::remove_all;
+use linux::files::{create_private_directory, paths_in, remove_all};
 use ring::rand::SystemRandom;
 use rustix::fs::{Advice, Mode, OFlags};
 
@@ -88,8 +88,7 @@ impl Pool {
 
     /// The handle and the path of each file with this extension.
     pub(in crate::volumes) fn files(&self, extension: &str) -> Vec<(String, PathBuf)> {
-        let paths = fs::read_dir(&self.directory).into_iter().flatten().flatten().map(|entry| entry.path());
-        let own = paths.filter(|path| path.extension().is_some_and(|it| it == extension));
+        let own = paths_in(&self.directory).filter(|path| path.extension().is_some_and(|it| it == extension));
         own.filter_map(|path| Some((path.file_stem()?.to_str()?.to_owned(), path))).collect()
     }
 
@@ -185,7 +184,7 @@ impl Pool {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             result => return result,
         }
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
+        create_private_directory(&self.directory)?;
         let random = ring::rand::generate::<[u8; 8]>(&SystemRandom::new());
         let id =
             format!("{:016x}", u64::from_le_bytes(random.map_err(|_| io::Error::other("no randomness"))?.expose()));

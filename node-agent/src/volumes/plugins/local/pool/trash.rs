@@ -13,7 +13,7 @@ use std::time::Duration;
 use kontiki_api::local_storage::{DeletedVolume, Form, IMAGES_MAX};
 use linux::{
     disk_usage::{self, DiskUsage},
-    files::write_durably,
+    files::{read_number, write_durably},
 };
 use serde::{Deserialize, Serialize};
 use sys::extents;
@@ -178,7 +178,7 @@ impl Pool {
     /// The pool's clock. If its file is lost, it goes back to the last deletion, which only keeps volumes longer.
     fn clock(&self, records: &[Record]) -> u64 {
         let written =
-            fs::read_to_string(self.directory.join(CLOCK)).ok().and_then(|text| text.trim().parse::<u64>().ok());
+            read_number(self.directory.join(CLOCK));
         records.iter().map(|record| record.since).chain(written).max().unwrap_or(0)
     }
 
