@@ -9,7 +9,10 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use kontiki_admin::volume::lost_site;
 use kontiki_agent::AgentArgs;
 use kontiki_config::Service;
-use kontiki_host::{files::{self, PathContext as _}, shutdown};
+use kontiki_host::{
+    files::{self, PathContext as _},
+    shutdown,
+};
 use kontiki_master::ServerArgs;
 use kontiki_pki::{
     identity::{Master, Node},

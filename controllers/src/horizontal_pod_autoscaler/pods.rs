@@ -106,7 +106,7 @@ fn requests(resources: Option<&ResourceRequirements>) -> Amounts {
 impl PodFacts {
     pub(crate) fn of(pod: &Pod) -> Self {
         let (digest, spec, status) = (PodDigest::new(pod), pod.spec.as_ref(), pod.status.as_ref());
-        let is_sidecar = |container: &&Container| container.restart_policy.as_deref() == Some("Always");
+        let is_sidecar = |container: &&Container| client::pod::is_sidecar(container);
         let sidecars = spec.and_then(|spec| spec.init_containers.as_ref()).into_iter().flatten().filter(is_sidecar);
         let containers = spec.into_iter().flat_map(|spec| &spec.containers).chain(sidecars);
         let readiness = status.and_then(|status| condition(status, "Ready")).map(|ready| {

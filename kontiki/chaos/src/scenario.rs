@@ -7,8 +7,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
-use kontiki_host::files::PathContext as _;
 use apimachinery::codec::yaml::file;
+use kontiki_host::files::PathContext as _;
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 use serde_json::{Value, json};
 
@@ -122,8 +122,7 @@ impl Scenario {
         let mut document = json!({"apiVersion": API_VERSION, "kind": "Scenario", "metadata": metadata, "spec": self});
         remove_unset(&mut document);
         let head = String::from_iter(comments.iter().map(|line| format!("# {line}\n")));
-        fs::write(file, head + &serde_saphyr::to_string(&document)?)
-            .cannot("write", file)
+        fs::write(file, head + &serde_saphyr::to_string(&document)?).cannot("write", file)
     }
 }
 

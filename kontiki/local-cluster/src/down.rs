@@ -13,8 +13,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
-use kontiki_host::files::PathContext as _;
 use kontiki_access::cluster::{Cluster, clusters};
+use kontiki_host::files::PathContext as _;
 use kontiki_host::process::Process;
 use linux::mountinfo;
 use nix::{

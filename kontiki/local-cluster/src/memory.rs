@@ -10,9 +10,9 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use kontiki_host::files::PathContext as _;
 use apimachinery::quantity::Quantity;
 use kontiki_access::cluster::{Cluster, Host};
+use kontiki_host::files::PathContext as _;
 use linux::{capacity, cgroup_limit::Hierarchy};
 
 use crate::down;

@@ -6,8 +6,8 @@
 use std::fs;
 
 use anyhow::Result;
-use kontiki_host::files::PathContext as _;
 use kontiki_access::cluster::Cluster;
+use kontiki_host::files::PathContext as _;
 use linux::files::ignore_missing;
 
 use crate::{down, network};

@@ -97,11 +97,7 @@ fn replace(target: &Path, new: &Path) -> Result<()> {
 }
 
 fn remove(dir: &Path) -> Result<()> {
-    if dir.exists() {
-        fs::remove_dir_all(dir).cannot("remove", dir)
-    } else {
-        Ok(())
-    }
+    if dir.exists() { fs::remove_dir_all(dir).cannot("remove", dir) } else { Ok(()) }
 }
 
 fn start(cluster: &Cluster) -> Result<()> {

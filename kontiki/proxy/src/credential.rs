@@ -11,9 +11,9 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
-use kontiki_host::files::PathContext as _;
 use client::Kubeconfig;
 use kontiki_access::proxy_cache;
+use kontiki_host::files::PathContext as _;
 use kontiki_host::process::Process;
 use kontiki_host::runtime::block_on;
 use kontiki_pki::Pair;

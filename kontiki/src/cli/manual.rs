@@ -3,10 +3,10 @@
 use std::{fs, path::Path};
 
 use anyhow::Result;
-use kontiki_host::files::PathContext as _;
 use clap::{Arg, Command, CommandFactory as _, builder::PossibleValuesParser};
 use clap_complete::Shell;
 use kontiki_chaos::suggestions;
+use kontiki_host::files::PathContext as _;
 
 use super::{Cli, examples};
 

@@ -13,7 +13,10 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 use kontiki_config::Service;
-use kontiki_host::{files::{self, PathContext as _}, process::Process};
+use kontiki_host::{
+    files::{self, PathContext as _},
+    process::Process,
+};
 use kontiki_local_cluster::program;
 use nix::sys::signal::Signal;
 use tokio::time::{Instant, sleep};

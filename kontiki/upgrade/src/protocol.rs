@@ -9,8 +9,8 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use kontiki_host::files::PathContext as _;
 use digest_io::IoWrapper;
+use kontiki_host::files::PathContext as _;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use store::command::FEATURE_LEVEL;

@@ -2,9 +2,9 @@
 //!
 //! A pod that fails to start only prompts a self-test, which uses nothing of that pod. An idle node only calls statvfs(3).
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use std::fs;
 
 use node_agent_network::network::PodNetwork;
 use rustix::fs::StatVfsMountFlags;

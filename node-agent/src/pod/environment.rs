@@ -234,7 +234,7 @@ fn missing(kind: &str, name: &str) -> ConfigError {
 }
 
 fn no_key(pod: &Pod, kind: &str, name: &str, key: &str) -> ConfigError {
-    let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+    let namespace = client::pod::namespace(pod);
     ConfigError(format!("couldn't find key {key} in {kind} {namespace}/{name}"))
 }
 

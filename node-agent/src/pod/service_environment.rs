@@ -10,7 +10,7 @@ use super::spec_of;
 /// The variables for `pod`: of the API's own Service always, of the other Services of its namespace when it links them.
 pub(crate) fn variables(pod: &Pod, services: &[Arc<Service>]) -> BTreeMap<String, String> {
     let links = spec_of(pod).enable_service_links.unwrap_or(true);
-    let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+    let namespace = client::pod::namespace(pod);
     let mut variables = BTreeMap::new();
     for service in services {
         let of = service.metadata.namespace.as_deref().unwrap_or_default();

@@ -71,14 +71,14 @@ pub(crate) fn volumes_of(pod: &Pod) -> impl Iterator<Item = &core::Volume> {
 }
 
 pub(crate) fn claims_of(pod: &Pod) -> impl Iterator<Item = Key> {
-    let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+    let namespace = client::pod::namespace(pod);
     let name = meta::name(pod);
     volumes_of(pod).filter_map(move |volume| Some(Key::new(namespace, claim_name(name, volume)?)))
 }
 
 /// The cloud disks that a pod names itself, as CSI volumes.
 pub(crate) fn inline_disks_of(pod: &Pod) -> impl Iterator<Item = PersistentVolume> {
-    let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+    let namespace = client::pod::namespace(pod);
     volumes_of(pod).filter_map(move |volume| csi_translation::inline_volume(volume, namespace)?.ok())
 }
 

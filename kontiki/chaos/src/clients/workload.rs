@@ -13,8 +13,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use kontiki_host::files::PathContext as _;
 use kontiki_access::cluster::Cluster;
+use kontiki_host::files::PathContext as _;
 use kontiki_host::process::Process;
 use nix::{
     errno::Errno,

@@ -11,8 +11,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use kontiki_host::files::PathContext as _;
 use kontiki_access::cluster::Cluster;
+use kontiki_host::files::PathContext as _;
 use kontiki_host::process::Process;
 use kontiki_local_cluster::down;
 use linux::mountinfo::{self, Mount};

@@ -9,8 +9,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use kontiki_host::files::PathContext as _;
 use kontiki_access::cluster::Cluster;
+use kontiki_host::files::PathContext as _;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use serde::{Deserialize, Serialize};
 

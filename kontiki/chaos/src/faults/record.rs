@@ -16,7 +16,10 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 use kontiki_access::cluster::Cluster;
-use kontiki_host::{files::{self, PathContext as _}, process::Process};
+use kontiki_host::{
+    files::{self, PathContext as _},
+    process::Process,
+};
 use kontiki_local_cluster::{power, up::start};
 use linux::files::remove_all;
 use nix::{

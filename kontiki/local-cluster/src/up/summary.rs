@@ -3,8 +3,8 @@
 use std::{path::PathBuf, time::Duration};
 
 use anyhow::Result;
-use kontiki_host::files::PathContext as _;
 use kontiki_access::cluster::Cluster;
+use kontiki_host::files::PathContext as _;
 
 const PROGRAM: &str = "kontiki";
 

@@ -201,8 +201,9 @@ impl Directory {
         }
         let result = match entries.is_empty() {
             true => remove_all(&self.path.join(&file)).map(|()| 0),
-            false => create_private_directory(&self.path)
-                .and_then(|()| self.key.store(&self.path, &file, entries.clone())),
+            false => {
+                create_private_directory(&self.path).and_then(|()| self.key.store(&self.path, &file, entries.clone()))
+            }
         };
         match result {
             Ok(bytes) => {

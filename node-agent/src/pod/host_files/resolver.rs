@@ -49,7 +49,7 @@ impl Resolver {
             }
             _ if cluster.servers.is_empty() => Self { lacks_cluster_dns: true, ..Self::inherited(node, Vec::new()) },
             _ => {
-                let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+                let namespace = client::pod::namespace(pod);
                 let domain = &cluster.domain;
                 let mut searches = vec![format!("{namespace}.svc.{domain}"), format!("svc.{domain}"), domain.clone()];
                 searches.extend(Self::parse(&node.own).searches);

@@ -12,7 +12,6 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use kontiki_host::files::PathContext as _;
 use apimachinery::view::{
     View as _,
     core::v1::{Pod, Service},
@@ -21,6 +20,7 @@ use bytes::Bytes;
 use http::Method;
 use jiff::Timestamp;
 use kontiki_access::cluster::{Cluster, Host};
+use kontiki_host::files::PathContext as _;
 use parking_lot::Mutex;
 use rustls::ClientConfig;
 use serde::Deserialize;

@@ -177,8 +177,7 @@ impl Pool {
 
     /// The pool's clock. If its file is lost, it goes back to the last deletion, which only keeps volumes longer.
     fn clock(&self, records: &[Record]) -> u64 {
-        let written =
-            read_number(self.directory.join(CLOCK));
+        let written = read_number(self.directory.join(CLOCK));
         records.iter().map(|record| record.since).chain(written).max().unwrap_or(0)
     }
 
