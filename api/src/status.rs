@@ -4,10 +4,10 @@
 //! that clients which look into details (kubectl, client-go, controllers) find what they expect.
 
 use apimachinery::validation::{Errors, quoted};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// The machine-readable reason of a failure.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reason {
     /// 401
     Unauthorized,

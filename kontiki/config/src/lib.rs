@@ -229,7 +229,7 @@ fn summary(error: &clap::Error) -> String {
 
 fn unknown_key<'a>(key: &str, known: impl Iterator<Item = &'a String>) -> String {
     let plain = key.to_lowercase().replace('_', "-");
-    let nearest = known.map(|name| (edit_distance(plain.trim_start_matches('-'), name), name)).min();
+    let nearest = known.map(|name| (strsim::levenshtein(plain.trim_start_matches('-'), name), name)).min();
     let advice = match nearest {
         _ if key == "dir" => "write \"server-dir\" or \"agent-dir\"".to_owned(),
         _ if key == "kube-apiserver-arg" => {
@@ -247,18 +247,6 @@ fn unknown_key<'a>(key: &str, known: impl Iterator<Item = &'a String>) -> String
         _ => "the keys are the flags of `kontiki server --help` and `kontiki agent --help`".to_owned(),
     };
     format!("unknown key {key:?}: {advice}")
-}
-
-fn edit_distance(left: &str, right: &str) -> usize {
-    let mut row: Vec<usize> = (0..=right.len()).collect();
-    for (i, a) in left.bytes().enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], i + 1);
-        for (j, b) in right.bytes().enumerate() {
-            let best = (diagonal + usize::from(a != b)).min(row[j] + 1).min(row[j + 1] + 1);
-            diagonal = std::mem::replace(&mut row[j + 1], best);
-        }
-    }
-    row[right.len()]
 }
 
 /// The service that a command line starts, and the line's words.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use api::status::{Cause, Details, Reason, Status};
+use api::status::{Cause, Details, Status};
 use apimachinery::{
     codec::json,
     size::{self, clip},
@@ -21,27 +21,6 @@ const MESSAGE_MAX: usize = 256 * 1024;
 const QUOTE_MAX: usize = 1024;
 /// Further warnings and audit annotations of one response are dropped.
 const NOTES_MAX: usize = 256;
-const REASONS: [Reason; 18] = [
-    Reason::Unauthorized,
-    Reason::Forbidden,
-    Reason::NotFound,
-    Reason::AlreadyExists,
-    Reason::Conflict,
-    Reason::Gone,
-    Reason::Expired,
-    Reason::Invalid,
-    Reason::ServerTimeout,
-    Reason::Timeout,
-    Reason::TooManyRequests,
-    Reason::BadRequest,
-    Reason::MethodNotAllowed,
-    Reason::NotAcceptable,
-    Reason::RequestEntityTooLarge,
-    Reason::UnsupportedMediaType,
-    Reason::InternalError,
-    Reason::ServiceUnavailable,
-];
-
 /// What a response is checked against.
 pub(super) struct Sent<'a> {
     pub protocol: &'a str,
@@ -187,7 +166,7 @@ fn denial(webhook: &str, given: &Value) -> Status {
         Some(explanation) => format!("{denied}: {explanation}"),
         None => format!("{denied} without explanation"),
     });
-    status.reason = REASONS.into_iter().find(|known| format!("{known:?}") == reason);
+    status.reason = serde_json::from_value(reason.into()).ok();
     let code = u16::try_from(given.code()).ok();
     status.code = code.filter(|code| (400..1000).contains(code)).unwrap_or(400);
     let details = given.details();
