@@ -6,6 +6,7 @@
 //! inline structs flattened, so nothing is resolved, allocated or parsed at run time.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
 use std::path::Path;
 use std::{env, fs, process};
 
@@ -28,8 +29,9 @@ struct Field {
     values: Vec<String>,
 }
 
-#[derive(Default)]
 struct Type {
+    group: String,
+    version: String,
     object: bool,
     atomic: bool,
     fields: Vec<Field>,
@@ -45,23 +47,23 @@ fn main() {
     }
 }
 
-fn generate() -> Result<(), String> {
-    let root = env::var("CARGO_MANIFEST_DIR").map_err(|error| error.to_string())?;
-    let schema = Path::new(&root).join("schema");
-    let groups = read_groups(&schema)?;
+fn generate() -> Result<(), Box<dyn Error>> {
+    let schema = Path::new(&env::var("CARGO_MANIFEST_DIR")?).join("schema");
     let mut types = Types::new();
-    for package in groups.keys() {
-        read_package(&schema, package, &mut types)?;
+    for row in rows(&schema.join("groups.tsv"))? {
+        read_package(&schema, &row, &mut types)?;
     }
+
     let mut out = String::new();
     let quantities = holding_quantities(&types);
     for (name, ty) in &types {
         write_type(&mut out, name, ty, &types, quantities.contains(name))?;
     }
-    write_index(&mut out, &types, &groups);
-    let target = env::var("OUT_DIR").map_err(|error| error.to_string())?;
-    fs::write(Path::new(&target).join("types.rs"), out).map_err(|error| error.to_string())?;
-    fs::write(Path::new(&target).join("views.rs"), views::write(&types)?).map_err(|error| error.to_string())
+    write_index(&mut out, &types);
+
+    let target = env::var("OUT_DIR")?;
+    fs::write(Path::new(&target).join("types.rs"), out)?;
+    Ok(fs::write(Path::new(&target).join("views.rs"), views::write(&types)?)?)
 }
 
 fn rows(path: &Path) -> Result<Vec<Vec<String>>, String> {
@@ -70,22 +72,14 @@ fn rows(path: &Path) -> Result<Vec<Vec<String>>, String> {
     Ok(lines.map(|line| line.split('\t').map(str::to_owned).collect()).collect())
 }
 
-/// Package -> (group, version).
-fn read_groups(schema: &Path) -> Result<BTreeMap<String, (String, String)>, String> {
-    let mut groups = BTreeMap::new();
-    for row in rows(&schema.join("groups.tsv"))? {
-        let [package, group, version] = row.as_slice() else { return Err(format!("groups.tsv: {row:?}")) };
-        groups.insert(package.clone(), (group.clone(), version.clone()));
-    }
-    Ok(groups)
-}
-
-fn read_package(schema: &Path, package: &str, types: &mut Types) -> Result<(), String> {
+/// Reads the table that a row of `groups.tsv` names.
+fn read_package(schema: &Path, listed: &[String], types: &mut Types) -> Result<(), String> {
+    let [package, group, version] = listed else { return Err(format!("groups.tsv: {listed:?}")) };
     for row in rows(&schema.join(format!("{}.tsv", package.replace('/', "."))))? {
         let column = |index: usize| row.get(index).map_or("", String::as_str);
         let name = format!("{package}.{}", column(0));
         if column(1) == "-" {
-            let ty = Type { object: column(2) == "object", atomic: column(5) == "atomic", fields: vec![] };
+            let ty = Type { group: group.clone(), version: version.clone(), object: column(2) == "object", atomic: column(5) == "atomic", fields: vec![] };
             types.insert(name, ty);
             continue;
         }
@@ -288,8 +282,10 @@ fn write_type(out: &mut String, name: &str, ty: &Type, types: &Types, quantities
     by_name.sort_by(|a, b| flat.fields[*a].name.cmp(&flat.fields[*b].name));
     let wire: Vec<String> = flat.wire.into_iter().map(|(_, wire, _)| wire).collect();
     out.push_str(&format!(
-        "/// `{short}` of `{package}`.\npub static {}: TypeDef = TypeDef {{ name: {short:?}, package: {package:?}, object: {}, atomic: {}, quantities: {quantities}, fields: &[{fields}], by_name: &{by_name:?}, wire: &[{}] }};\n",
+        "/// `{short}` of `{package}`.\npub static {}: TypeDef = TypeDef {{ name: {short:?}, package: {package:?}, group: {:?}, version: {:?}, object: {}, atomic: {}, quantities: {quantities}, fields: &[{fields}], by_name: &{by_name:?}, wire: &[{}] }};\n",
         constant(name),
+        ty.group,
+        ty.version,
         ty.object,
         ty.atomic,
         wire.join(", "),
@@ -297,15 +293,13 @@ fn write_type(out: &mut String, name: &str, ty: &Type, types: &Types, quantities
     Ok(())
 }
 
-fn write_index(out: &mut String, types: &Types, groups: &BTreeMap<String, (String, String)>) {
-    let mut rows = vec![];
-    for name in types.iter().filter(|(_, ty)| ty.object).map(|(name, _)| name) {
-        let Some((package, kind)) = name.rsplit_once('.') else { continue };
-        let Some((group, version)) = groups.get(package) else { continue };
-        rows.push(format!("({group:?}, {version:?}, {kind:?}, &{})", constant(name)));
-    }
-    rows.sort();
-    out.push_str(&format!("pub(super) static OBJECTS: &[(&str, &str, &str, &TypeDef)] = &[{}];\n", rows.join(", ")));
+fn write_index(out: &mut String, types: &Types) {
+    // A group and version have one package, so the full names are in the order of the kinds.
+    let mut objects: Vec<_> = types.iter().filter(|(_, ty)| ty.object).collect();
+    objects.sort_by_key(|&(name, ty)| (&ty.group, &ty.version, name));
+    let rows: Vec<String> = objects.iter().map(|(name, _)| format!("&{}", constant(name))).collect();
+    out.push_str(&format!("pub(super) static OBJECTS: &[&TypeDef] = &[{}];\n", rows.join(", ")));
+
     let all: Vec<String> = types.keys().map(|name| format!("({name:?}, &{})", constant(name))).collect();
     out.push_str(&format!("pub(super) static NAMED: &[(&str, &TypeDef)] = &[{}];\n", all.join(", ")));
 }

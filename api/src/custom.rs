@@ -164,6 +164,8 @@ impl Compiler {
         Box::leak(Box::new(TypeDef {
             name: kind,
             package: "custom/v1",
+            group: "custom",
+            version: "v1",
             object: true,
             atomic: false,
             quantities: false,

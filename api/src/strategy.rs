@@ -307,9 +307,9 @@ impl Kind {
     pub const QUESTION: Self =
         Self { scope: Scope::Cluster, verbs: CREATE_ONLY, stored: false, name_rule: |_| Vec::new(), ..Self::BASE };
 
-    /// Takes the shape and the kind's name from a type of the schema.
+    /// Takes the shape, the group, the version and the kind's name from a type of the schema.
     pub const fn for_type(self, ty: Type) -> Self {
-        Self { kind: ty.name, ty, ..self }
+        Self { group: ty.group, version: ty.version, kind: ty.name, ty, ..self }
     }
 
     /// The resource name of one object, such as `deployment`.

@@ -28,6 +28,10 @@ pub struct TypeDef {
     pub name: &'static str,
     /// Package, as in `core/v1`.
     pub package: &'static str,
+    /// The API group of the package; empty for the core group.
+    pub group: &'static str,
+    /// The API version of the package.
+    pub version: &'static str,
     /// Whether the type carries `kind` and `apiVersion`.
     pub object: bool,
     /// Whether field ownership treats the whole struct as one value.
@@ -196,8 +200,7 @@ impl TypeDef {
 
     /// The type's name as Go prints it: `v1.PodSpec`.
     pub fn go_name(&self) -> String {
-        let version = self.package.rsplit('/').next().unwrap_or(self.package);
-        format!("{version}.{}", self.name)
+        format!("{}.{}", self.version, self.name)
     }
 }
 
@@ -273,8 +276,8 @@ impl fmt::Debug for FieldKind {
 pub fn object_type(group: &str, version: &str, kind: &str) -> Option<Type> {
     let find = |group: &str, version: &str| {
         let wanted = (group, version, kind);
-        let found = types::OBJECTS.binary_search_by(|row| (row.0, row.1, row.2).cmp(&wanted)).ok()?;
-        Some(types::OBJECTS[found].3)
+        let found = types::OBJECTS.binary_search_by(|ty| (ty.group, ty.version, ty.name).cmp(&wanted)).ok()?;
+        Some(types::OBJECTS[found])
     };
     find(group, version).or_else(|| find("meta.k8s.io", "v1"))
 }

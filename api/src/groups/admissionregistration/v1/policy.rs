@@ -18,7 +18,6 @@ use crate::strategy::{Generation, Kind, Scope};
 
 /// What policies and their bindings have in common.
 pub(super) const BASE: Kind = Kind {
-    group: "admissionregistration.k8s.io",
     categories: &["api-extensions"],
     scope: Scope::Cluster,
     generation: Generation::Spec,

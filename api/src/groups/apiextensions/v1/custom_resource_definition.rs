@@ -26,7 +26,6 @@ pub use naming::{conditions_true, settle};
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "apiextensions.k8s.io",
     plural: "customresourcedefinitions",
     short_names: &["crd", "crds"],
     categories: &["api-extensions"],

@@ -20,7 +20,6 @@ const VERSION_PRIORITY_MAX: i64 = 1000;
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "apiregistration.k8s.io",
     plural: "apiservices",
     categories: &["api-extensions"],
     scope: Scope::Cluster,

@@ -15,7 +15,6 @@ use crate::table::{Cell, age_column, column, name_column};
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "apps",
     plural: "controllerrevisions",
     columns: &[
         name_column(),

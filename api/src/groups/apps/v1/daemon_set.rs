@@ -23,7 +23,6 @@ pub(crate) const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.gene
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "apps",
     plural: "daemonsets",
     short_names: &["ds"],
     categories: &["all"],

@@ -20,7 +20,6 @@ use crate::table::{CONTAINERS, Cell, IMAGES, SELECTOR, age_column, column, name_
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "apps",
     plural: "deployments",
     short_names: &["deploy"],
     categories: &["all"],

@@ -16,7 +16,6 @@ use crate::table::{CONTAINERS, Cell, IMAGES, SELECTOR, age_column, integer, name
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "apps",
     plural: "replicasets",
     short_names: &["rs"],
     categories: &["all"],

@@ -35,7 +35,6 @@ const MUTABLE: [&str; 7] = [
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "apps",
     plural: "statefulsets",
     short_names: &["sts"],
     categories: &["all"],

@@ -6,7 +6,6 @@ use crate::strategy::Kind;
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "authentication.k8s.io",
     plural: "selfsubjectreviews",
     ..Kind::QUESTION.for_type(&types::AUTHENTICATION_V1_SELF_SUBJECT_REVIEW)
 };

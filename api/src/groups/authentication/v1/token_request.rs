@@ -17,7 +17,6 @@ const SECONDS_DEFAULT: i64 = 3600;
 
 /// The body of `serviceaccounts/token`.
 pub static KIND: Kind = Kind {
-    group: "authentication.k8s.io",
     plural: "tokenrequests",
     scope: crate::strategy::Scope::Namespaced,
     defaults: |request| {

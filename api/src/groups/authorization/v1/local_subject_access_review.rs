@@ -6,7 +6,6 @@ use crate::strategy::Kind;
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "authorization.k8s.io",
     plural: "localsubjectaccessreviews",
     scope: crate::strategy::Scope::Namespaced,
     check: super::attributes::check_local,

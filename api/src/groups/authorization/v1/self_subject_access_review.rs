@@ -6,7 +6,6 @@ use crate::strategy::Kind;
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "authorization.k8s.io",
     plural: "selfsubjectaccessreviews",
     check: super::attributes::check,
     ..Kind::QUESTION.for_type(&types::AUTHORIZATION_V1_SELF_SUBJECT_ACCESS_REVIEW)

@@ -6,7 +6,6 @@ use crate::strategy::Kind;
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "authorization.k8s.io",
     plural: "selfsubjectrulesreviews",
     ..Kind::QUESTION.for_type(&types::AUTHORIZATION_V1_SELF_SUBJECT_RULES_REVIEW)
 };

@@ -6,7 +6,6 @@ use crate::strategy::Kind;
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "authorization.k8s.io",
     plural: "subjectaccessreviews",
     check: super::attributes::check_with_subject,
     ..Kind::QUESTION.for_type(&types::AUTHORIZATION_V1_SUBJECT_ACCESS_REVIEW)

@@ -26,8 +26,6 @@ pub(in crate::groups::autoscaling) const CPU_UTILIZATION: i64 = 80;
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "autoscaling",
-    version: "v2",
     plural: "horizontalpodautoscalers",
     short_names: &["hpa"],
     categories: &["all"],

@@ -28,7 +28,6 @@ const NAME_MAX: usize = 52;
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "batch",
     plural: "cronjobs",
     short_names: &["cj"],
     categories: &["all"],

@@ -37,7 +37,6 @@ const FIELDS: [SelectableField; 1] =
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "batch",
     plural: "jobs",
     categories: &["all"],
     subresources: &[Subresource::status("Job")],

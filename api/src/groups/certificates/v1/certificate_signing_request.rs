@@ -52,7 +52,6 @@ const FIELDS: [SelectableField; 1] = [SelectableField::text("spec.signerName")];
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "certificates.k8s.io",
     plural: "certificatesigningrequests",
     short_names: &["csr"],
     scope: Scope::Cluster,

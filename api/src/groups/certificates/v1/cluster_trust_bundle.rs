@@ -21,7 +21,6 @@ const FIELDS: [SelectableField; 1] = [SelectableField::text("spec.signerName")];
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "certificates.k8s.io",
     plural: "clustertrustbundles",
     scope: Scope::Cluster,
     selectable: &FIELDS,

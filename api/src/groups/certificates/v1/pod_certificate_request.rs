@@ -34,7 +34,6 @@ const FIELDS: [SelectableField; 3] = [
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "certificates.k8s.io",
     plural: "podcertificaterequests",
     subresources: &[Subresource::status("PodCertificateRequest")],
     selectable: &FIELDS,

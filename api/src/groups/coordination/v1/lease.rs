@@ -13,7 +13,6 @@ use crate::table::{Cell, age_column, column, name_column};
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "coordination.k8s.io",
     plural: "leases",
     columns: &[name_column(), column("Holder", "The holder of the lease."), age_column()],
     cells,

@@ -17,8 +17,6 @@ const OLDEST_EMULATION: &str = "OldestEmulationVersion";
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "coordination.k8s.io",
-    version: "v1beta1",
     plural: "leasecandidates",
     columns: &[
         name_column(),

@@ -27,7 +27,6 @@ const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "discovery.k8s.io",
     plural: "endpointslices",
     columns: &[
         name_column(),

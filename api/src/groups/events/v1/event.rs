@@ -60,7 +60,6 @@ const FIXED: [&str; 12] = [
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "events.k8s.io",
     plural: "events",
     short_names: &["ev"],
     stored_as: Some(&core_event::KIND),

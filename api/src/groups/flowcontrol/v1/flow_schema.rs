@@ -24,7 +24,6 @@ const METHODS: [&str; 2] = ["ByNamespace", "ByUser"];
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "flowcontrol.apiserver.k8s.io",
     plural: "flowschemas",
     scope: Scope::Cluster,
     subresources: &[Subresource::status("FlowSchema")],

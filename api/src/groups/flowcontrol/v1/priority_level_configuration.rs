@@ -23,7 +23,6 @@ const HASH_BITS_MAX: u32 = 60;
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "flowcontrol.apiserver.k8s.io",
     plural: "prioritylevelconfigurations",
     scope: Scope::Cluster,
     subresources: &[Subresource::status("PriorityLevelConfiguration")],

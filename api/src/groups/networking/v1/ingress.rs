@@ -23,7 +23,6 @@ const SHOWN_MAX: usize = 3;
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "networking.k8s.io",
     plural: "ingresses",
     short_names: &["ing"],
     subresources: &[Subresource::status("Ingress")],

@@ -23,7 +23,6 @@ const CONTROLLER_MAX: usize = 250;
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "networking.k8s.io",
     plural: "ingressclasses",
     scope: Scope::Cluster,
     columns: &[

@@ -16,7 +16,6 @@ use crate::table::{Cell, column, name_column};
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "networking.k8s.io",
     plural: "ipaddresses",
     short_names: &["ip"],
     scope: Scope::Cluster,

@@ -22,7 +22,6 @@ const TYPES: [&str; 2] = ["Ingress", "Egress"];
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "networking.k8s.io",
     plural: "networkpolicies",
     short_names: &["netpol"],
     columns: &[name_column(), column("Pod-Selector", "Labels of the pods the policy is for."), age_column()],

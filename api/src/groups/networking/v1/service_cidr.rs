@@ -14,7 +14,6 @@ use crate::table::{Cell, age_column, column, name_column};
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "networking.k8s.io",
     plural: "servicecidrs",
     scope: Scope::Cluster,
     subresources: &[Subresource::status("ServiceCIDR")],

@@ -15,7 +15,6 @@ use crate::table::{Cell, age_column, column, name_column};
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "node.k8s.io",
     plural: "runtimeclasses",
     scope: Scope::Cluster,
     columns: &[name_column(), column("Handler", "The runtime handler."), age_column()],

@@ -6,7 +6,6 @@ use crate::strategy::{Kind, Scope};
 
 /// The body of `pods/eviction`.
 pub static KIND: Kind = Kind {
-    group: "policy",
     plural: "evictions",
     scope: Scope::Namespaced,
     ..Kind::QUESTION.for_type(&types::POLICY_V1_EVICTION)

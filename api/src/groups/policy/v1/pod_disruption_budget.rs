@@ -18,7 +18,6 @@ use crate::table::{Cell, age_column, column, integer, name_column};
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "policy",
     plural: "poddisruptionbudgets",
     short_names: &["pdb"],
     subresources: &[Subresource::status("PodDisruptionBudget")],

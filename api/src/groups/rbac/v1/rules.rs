@@ -19,7 +19,7 @@ pub(super) const GROUP: &str = "rbac.authorization.k8s.io";
 
 /// What is alike in all four kinds: names may contain colons.
 pub(super) const BASE: Kind =
-    Kind { group: GROUP, name_rule: names::path_segment, create_on_update: true, ..Kind::BASE };
+    Kind { name_rule: names::path_segment, create_on_update: true, ..Kind::BASE };
 
 /// What both kinds of binding have in common.
 pub(super) const BINDING: Kind = Kind {

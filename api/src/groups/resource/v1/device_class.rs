@@ -13,7 +13,6 @@ use crate::strategy::{Generation, Kind, Scope};
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "resource.k8s.io",
     plural: "deviceclasses",
     scope: Scope::Cluster,
     generation: Generation::Spec,

@@ -17,7 +17,6 @@ const CONDITIONS_MAX: usize = 8;
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "resource.k8s.io",
     plural: "devicetaintrules",
     scope: Scope::Cluster,
     subresources: &[Subresource::status("DeviceTaintRule")],

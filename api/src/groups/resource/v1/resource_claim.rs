@@ -20,7 +20,6 @@ const CONSUMERS_MAX: usize = 256;
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "resource.k8s.io",
     plural: "resourceclaims",
     subresources: &[Subresource::status("ResourceClaim")],
     columns: &[name_column(), column("State", "Whether devices are allocated and reserved."), age_column()],

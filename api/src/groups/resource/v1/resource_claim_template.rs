@@ -14,7 +14,6 @@ use crate::strategy::Kind;
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "resource.k8s.io",
     plural: "resourceclaimtemplates",
     defaults: |template| device_claim::defaults(&mut ResourceClaimTemplate::edit(template).spec().spec()),
     check_create,

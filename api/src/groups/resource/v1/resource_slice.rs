@@ -30,7 +30,6 @@ const FIELDS: [SelectableField; 3] = [
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "resource.k8s.io",
     plural: "resourceslices",
     scope: Scope::Cluster,
     selectable: &FIELDS,

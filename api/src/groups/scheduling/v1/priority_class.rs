@@ -22,7 +22,6 @@ pub const SYSTEM: [(&str, i64); 2] =
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "scheduling.k8s.io",
     plural: "priorityclasses",
     short_names: &["pc"],
     scope: Scope::Cluster,

@@ -18,8 +18,6 @@ use crate::strategy::{Generation, Kind, Subresource};
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "scheduling.k8s.io",
-    version: "v1beta1",
     plural: "podgroups",
     subresources: &[Subresource::status("PodGroup")],
     generation: Generation::Spec,

@@ -22,8 +22,6 @@ const LISTS: [&str; 2] = ["podGroupTemplates", "compositePodGroupTemplates"];
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "scheduling.k8s.io",
-    version: "v1beta1",
     plural: "workloads",
     generation: Generation::Spec,
     served_by_default: false,

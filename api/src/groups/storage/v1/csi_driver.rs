@@ -21,7 +21,6 @@ const UPDATE_PERIOD_MIN: i64 = 10;
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "storage.k8s.io",
     plural: "csidrivers",
     scope: Scope::Cluster,
     returns_deleted: true,

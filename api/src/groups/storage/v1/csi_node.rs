@@ -18,7 +18,6 @@ const NODE_ID_MAX: usize = 256;
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "storage.k8s.io",
     plural: "csinodes",
     scope: Scope::Cluster,
     returns_deleted: true,

@@ -16,7 +16,6 @@ use crate::table::{Cell, column, name_column};
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "storage.k8s.io",
     plural: "csistoragecapacities",
     columns: &[
         name_column(),

@@ -17,7 +17,6 @@ use crate::warnings::Warnings;
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "storage.k8s.io",
     plural: "storageclasses",
     short_names: &["sc"],
     scope: Scope::Cluster,

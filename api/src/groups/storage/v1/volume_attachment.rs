@@ -18,7 +18,6 @@ const METADATA_MAX: usize = 256 * 1024;
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "storage.k8s.io",
     plural: "volumeattachments",
     scope: Scope::Cluster,
     subresources: &[Subresource::status("VolumeAttachment")],

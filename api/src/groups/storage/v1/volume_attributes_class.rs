@@ -14,7 +14,6 @@ use crate::table::{Cell, age_column, column, name_column};
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "storage.k8s.io",
     plural: "volumeattributesclasses",
     short_names: &["vac"],
     scope: Scope::Cluster,

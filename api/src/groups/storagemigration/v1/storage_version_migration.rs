@@ -17,7 +17,6 @@ const ENDS: [&str; 2] = ["Succeeded", "Failed"];
 
 /// The kind.
 pub static KIND: Kind = Kind {
-    group: "storagemigration.k8s.io",
     plural: "storageversionmigrations",
     scope: Scope::Cluster,
     subresources: &[Subresource::status("StorageVersionMigration")],
