@@ -135,7 +135,7 @@ impl Compiler {
             categories: self.list(&names.categories().to_vec()),
             scope: if definition.is_namespaced() { Scope::Namespaced } else { Scope::Cluster },
             verbs: if definition.is_deleting() { VERBS_WHILE_DELETED } else { ALL_VERBS },
-            subresources: self.subresources(version, kind),
+            subresources: Self::subresources(version),
             ty: self.ty(kind, &slots.schema, fields),
             stored_as,
             selectable: Vec::leak(selectable),
@@ -175,10 +175,10 @@ impl Compiler {
         }))
     }
 
-    fn subresources(&mut self, version: &Version<'_>, kind: &'static str) -> &'static [Subresource] {
+    fn subresources(version: &Version<'_>) -> &'static [Subresource] {
         let mut subresources = vec![];
         if version.has_status() {
-            subresources.push(Subresource::status(kind));
+            subresources.push(Subresource::STATUS);
         }
         if version.scale().is_some() {
             subresources.push(Subresource::SCALE);

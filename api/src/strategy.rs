@@ -66,13 +66,16 @@ pub struct Subresource {
     pub group: &'static str,
     /// The version of its body, or empty.
     pub version: &'static str,
-    /// The kind of its body.
+    /// The kind of its body, or empty if the body is the parent itself.
     pub kind: &'static str,
     /// What can be done with it, sorted.
     pub verbs: &'static [&'static str],
 }
 
 impl Subresource {
+    /// The `status` of a kind.
+    pub(crate) const STATUS: Self = Self::part("status");
+
     /// The `scale` of a workload.
     pub(crate) const SCALE: Self =
         Self { name: "scale", group: "autoscaling", version: "v1", kind: "Scale", verbs: READ_AND_CHANGE };
@@ -82,9 +85,14 @@ impl Subresource {
         Self { name, group: "", version: "", kind, verbs }
     }
 
-    /// The `status` of a kind.
-    pub(crate) const fn status(kind: &'static str) -> Self {
-        Self::new("status", kind, READ_AND_CHANGE)
+    /// A part of the parent that is read and changed by itself.
+    pub(crate) const fn part(name: &'static str) -> Self {
+        Self::new(name, "", READ_AND_CHANGE)
+    }
+
+    /// The kind of its body when it belongs to `parent`.
+    pub fn kind_in(&self, parent: &Kind) -> &'static str {
+        if self.kind.is_empty() { parent.kind } else { self.kind }
     }
 
     /// True for what is no object but a way to something else: `exec`, `attach`, `portforward`, `proxy`.

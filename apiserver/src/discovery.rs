@@ -237,7 +237,7 @@ fn entries(kind: &Kind) -> Vec<Value> {
             "name": format!("{}/{}", kind.plural, subresource.name),
             "singularName": "",
             "namespaced": kind.is_namespaced(),
-            "kind": subresource.kind,
+            "kind": subresource.kind_in(kind),
             "verbs": subresource.verbs,
         });
         if !subresource.version.is_empty() {

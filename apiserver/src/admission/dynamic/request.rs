@@ -115,7 +115,7 @@ impl Request<'_> {
     pub(crate) fn body_kind(&self, kind: &'static Kind) -> (&'static str, &'static str, &'static str) {
         match kind.subresource(self.change.subresource) {
             Some(own) if !own.version.is_empty() => (own.group, own.version, own.kind),
-            Some(own) => (kind.group, kind.version, own.kind),
+            Some(own) => (kind.group, kind.version, own.kind_in(kind)),
             None => (kind.group, kind.version, kind.kind),
         }
     }

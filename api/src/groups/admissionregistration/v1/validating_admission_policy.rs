@@ -25,7 +25,7 @@ const REASONS: [&str; 3] = ["Forbidden", "Invalid", "RequestEntityTooLarge"];
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "validatingadmissionpolicies",
-    subresources: &[Subresource::status("ValidatingAdmissionPolicy")],
+    subresources: &[Subresource::STATUS],
     columns: &[
         name_column(),
         integer("Validations", "The number of validations."),

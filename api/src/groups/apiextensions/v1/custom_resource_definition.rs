@@ -30,7 +30,7 @@ pub static KIND: Kind = Kind {
     short_names: &["crd", "crds"],
     categories: &["api-extensions"],
     scope: Scope::Cluster,
-    subresources: &[Subresource::status("CustomResourceDefinition")],
+    subresources: &[Subresource::STATUS],
     columns: &[
         name_column(),
         column("Scope", "Whether the objects are namespaced."),

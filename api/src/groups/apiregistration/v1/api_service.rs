@@ -23,7 +23,7 @@ pub static KIND: Kind = Kind {
     plural: "apiservices",
     categories: &["api-extensions"],
     scope: Scope::Cluster,
-    subresources: &[Subresource::status("APIService")],
+    subresources: &[Subresource::STATUS],
     columns: &[
         name_column(),
         column("Service", "The Service that serves the version, or Local."),

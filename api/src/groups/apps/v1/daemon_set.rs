@@ -26,7 +26,7 @@ pub static KIND: Kind = Kind {
     plural: "daemonsets",
     short_names: &["ds"],
     categories: &["all"],
-    subresources: &[Subresource::status("DaemonSet")],
+    subresources: &[Subresource::STATUS],
     columns: &[
         name_column(),
         integer("Desired", "Nodes that should run the pod."),

@@ -23,7 +23,7 @@ pub static KIND: Kind = Kind {
     plural: "deployments",
     short_names: &["deploy"],
     categories: &["all"],
-    subresources: &[Subresource::SCALE, Subresource::status("Deployment")],
+    subresources: &[Subresource::SCALE, Subresource::STATUS],
     columns: &[
         name_column(),
         column("Ready", "Ready pods, out of the desired number."),

@@ -19,7 +19,7 @@ pub static KIND: Kind = Kind {
     plural: "replicasets",
     short_names: &["rs"],
     categories: &["all"],
-    subresources: &[Subresource::SCALE, Subresource::status("ReplicaSet")],
+    subresources: &[Subresource::SCALE, Subresource::STATUS],
     columns: &[
         name_column(),
         integer("Desired", "The desired number of pods."),

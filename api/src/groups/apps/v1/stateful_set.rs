@@ -38,7 +38,7 @@ pub static KIND: Kind = Kind {
     plural: "statefulsets",
     short_names: &["sts"],
     categories: &["all"],
-    subresources: &[Subresource::SCALE, Subresource::status("StatefulSet")],
+    subresources: &[Subresource::SCALE, Subresource::STATUS],
     columns: &[
         name_column(),
         column("Ready", "Ready pods, out of the desired number."),

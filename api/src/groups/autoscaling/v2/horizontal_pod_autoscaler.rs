@@ -29,7 +29,7 @@ pub static KIND: Kind = Kind {
     plural: "horizontalpodautoscalers",
     short_names: &["hpa"],
     categories: &["all"],
-    subresources: &[Subresource::status("HorizontalPodAutoscaler")],
+    subresources: &[Subresource::STATUS],
     columns: &[
         name_column(),
         column("Reference", "The workload that is scaled."),

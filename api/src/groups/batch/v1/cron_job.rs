@@ -31,7 +31,7 @@ pub static KIND: Kind = Kind {
     plural: "cronjobs",
     short_names: &["cj"],
     categories: &["all"],
-    subresources: &[Subresource::status("CronJob")],
+    subresources: &[Subresource::STATUS],
     columns: &[
         name_column(),
         column("Schedule", "The cron schedule."),

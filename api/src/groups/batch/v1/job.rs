@@ -39,7 +39,7 @@ const FIELDS: [SelectableField; 1] =
 pub static KIND: Kind = Kind {
     plural: "jobs",
     categories: &["all"],
-    subresources: &[Subresource::status("Job")],
+    subresources: &[Subresource::STATUS],
     selectable: &FIELDS,
     field_paths: &field_paths(&FIELDS),
     columns: &[

@@ -14,7 +14,7 @@ use apimachinery::{
 
 use super::{pem, signer_name};
 use crate::groups::immutable;
-use crate::strategy::{Kind, Part, READ_AND_CHANGE, Scope, SelectableField, Subresource, field_paths};
+use crate::strategy::{Kind, Part, Scope, SelectableField, Subresource, field_paths};
 use crate::table::{Cell, age_column, column, name_column, or_none};
 
 mod conditions;
@@ -56,8 +56,8 @@ pub static KIND: Kind = Kind {
     short_names: &["csr"],
     scope: Scope::Cluster,
     subresources: &[
-        Subresource::new("approval", "CertificateSigningRequest", READ_AND_CHANGE),
-        Subresource::status("CertificateSigningRequest"),
+        Subresource::part("approval"),
+        Subresource::STATUS,
     ],
     parts: &[Part { name: "approval", prepare: prepare_for_approval, check: conditions::check_kept }],
     selectable: &FIELDS,

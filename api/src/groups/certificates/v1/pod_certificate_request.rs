@@ -35,7 +35,7 @@ const FIELDS: [SelectableField; 3] = [
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "podcertificaterequests",
-    subresources: &[Subresource::status("PodCertificateRequest")],
+    subresources: &[Subresource::STATUS],
     selectable: &FIELDS,
     field_paths: &field_paths(&FIELDS),
     columns: &[

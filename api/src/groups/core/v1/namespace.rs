@@ -24,7 +24,7 @@ pub static KIND: Kind = Kind {
     short_names: &["ns"],
     scope: Scope::Cluster,
     verbs: VERBS_WITHOUT_DELETECOLLECTION,
-    subresources: &[Subresource::new("finalize", "Namespace", &["update"]), Subresource::status("Namespace")],
+    subresources: &[Subresource::new("finalize", "Namespace", &["update"]), Subresource::STATUS],
     parts: &[Part { name: "finalize", prepare: prepare_for_finalize, check: |_, _, _| {} }],
     selectable: &FIELDS,
     field_paths: &field_paths(&FIELDS),

@@ -36,7 +36,7 @@ pub static KIND: Kind = Kind {
     plural: "nodes",
     short_names: &["no"],
     scope: Scope::Cluster,
-    subresources: &[Subresource::new("proxy", "NodeProxyOptions", PROXY_VERBS), Subresource::status("Node")],
+    subresources: &[Subresource::new("proxy", "NodeProxyOptions", PROXY_VERBS), Subresource::STATUS],
     selectable: &FIELDS,
     field_paths: &field_paths(&FIELDS),
     columns: &[

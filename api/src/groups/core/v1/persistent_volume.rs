@@ -33,7 +33,7 @@ pub static KIND: Kind = Kind {
     plural: "persistentvolumes",
     short_names: &["pv"],
     scope: Scope::Cluster,
-    subresources: &[Subresource::status("PersistentVolume")],
+    subresources: &[Subresource::STATUS],
     returns_deleted: true,
     columns: &[
         name_column(),

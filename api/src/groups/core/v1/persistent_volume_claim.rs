@@ -39,7 +39,7 @@ const RESIZING: [&str; 5] = [
 pub static KIND: Kind = Kind {
     plural: "persistentvolumeclaims",
     short_names: &["pvc"],
-    subresources: &[Subresource::status("PersistentVolumeClaim")],
+    subresources: &[Subresource::STATUS],
     returns_deleted: true,
     columns: &[
         name_column(),

@@ -14,7 +14,7 @@ use apimachinery::{
 
 use crate::groups::core::v1::{pod_spec, pod_template};
 use crate::strategy::{
-    Generation, Kind, PROXY_VERBS, Part, READ_AND_CHANGE, SelectableField, Subresource, field_paths,
+    Generation, Kind, PROXY_VERBS, Part, SelectableField, Subresource, field_paths,
 };
 use crate::table::{age_column, column, name_column, wide};
 
@@ -51,14 +51,14 @@ pub static KIND: Kind = Kind {
     subresources: &[
         Subresource::new("attach", "PodAttachOptions", &["create", "get"]),
         Subresource { name: "binding", group: "", version: "v1", kind: "Binding", verbs: &["create"] },
-        Subresource::new("ephemeralcontainers", "Pod", READ_AND_CHANGE),
+        Subresource::part("ephemeralcontainers"),
         Subresource { name: "eviction", group: "policy", version: "v1", kind: "Eviction", verbs: &["create"] },
         Subresource::new("exec", "PodExecOptions", &["create", "get"]),
         Subresource::new("log", "Pod", &["get"]),
         Subresource::new("portforward", "PodPortForwardOptions", &["create", "get"]),
         Subresource::new("proxy", "PodProxyOptions", PROXY_VERBS),
-        Subresource::new("resize", "Pod", READ_AND_CHANGE),
-        Subresource::status("Pod"),
+        Subresource::part("resize"),
+        Subresource::STATUS,
     ],
     parts: &[
         Part {

@@ -21,7 +21,7 @@ pub static KIND: Kind = Kind {
     plural: "replicationcontrollers",
     short_names: &["rc"],
     categories: &["all"],
-    subresources: &[Subresource::SCALE, Subresource::status("ReplicationController")],
+    subresources: &[Subresource::SCALE, Subresource::STATUS],
     selectable: &FIELDS,
     field_paths: &field_paths(&FIELDS),
     columns: &[

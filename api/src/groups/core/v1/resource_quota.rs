@@ -25,7 +25,7 @@ const CONTRARY: [[&str; 2]; 2] = [["BestEffort", "NotBestEffort"], ["Terminating
 pub static KIND: Kind = Kind {
     plural: "resourcequotas",
     short_names: &["quota"],
-    subresources: &[Subresource::status("ResourceQuota")],
+    subresources: &[Subresource::STATUS],
     returns_deleted: true,
     columns: &[
         name_column(),

@@ -30,7 +30,7 @@ pub static KIND: Kind = Kind {
     plural: "services",
     short_names: &["svc"],
     categories: &["all"],
-    subresources: &[Subresource::new("proxy", "ServiceProxyOptions", PROXY_VERBS), Subresource::status("Service")],
+    subresources: &[Subresource::new("proxy", "ServiceProxyOptions", PROXY_VERBS), Subresource::STATUS],
     selectable: &FIELDS,
     field_paths: &field_paths(&FIELDS),
     columns: &[

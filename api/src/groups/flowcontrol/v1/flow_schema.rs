@@ -26,7 +26,7 @@ const METHODS: [&str; 2] = ["ByNamespace", "ByUser"];
 pub static KIND: Kind = Kind {
     plural: "flowschemas",
     scope: Scope::Cluster,
-    subresources: &[Subresource::status("FlowSchema")],
+    subresources: &[Subresource::STATUS],
     columns: &[
         name_column(),
         column("PriorityLevel", "The priority level of the requests."),

@@ -25,7 +25,7 @@ const HASH_BITS_MAX: u32 = 60;
 pub static KIND: Kind = Kind {
     plural: "prioritylevelconfigurations",
     scope: Scope::Cluster,
-    subresources: &[Subresource::status("PriorityLevelConfiguration")],
+    subresources: &[Subresource::STATUS],
     columns: &[
         name_column(),
         column("Type", "Whether the level is limited."),

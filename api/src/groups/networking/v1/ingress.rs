@@ -25,7 +25,7 @@ const SHOWN_MAX: usize = 3;
 pub static KIND: Kind = Kind {
     plural: "ingresses",
     short_names: &["ing"],
-    subresources: &[Subresource::status("Ingress")],
+    subresources: &[Subresource::STATUS],
     columns: &[
         name_column(),
         column("Class", "The ingress class."),

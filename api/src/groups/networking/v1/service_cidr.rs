@@ -16,7 +16,7 @@ use crate::table::{Cell, age_column, column, name_column};
 pub static KIND: Kind = Kind {
     plural: "servicecidrs",
     scope: Scope::Cluster,
-    subresources: &[Subresource::status("ServiceCIDR")],
+    subresources: &[Subresource::STATUS],
     columns: &[name_column(), column("CIDRs", "The ranges, at most one of each family."), age_column()],
     cells,
     check_create: check,

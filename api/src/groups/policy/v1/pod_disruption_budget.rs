@@ -20,7 +20,7 @@ use crate::table::{Cell, age_column, column, integer, name_column};
 pub static KIND: Kind = Kind {
     plural: "poddisruptionbudgets",
     short_names: &["pdb"],
-    subresources: &[Subresource::status("PodDisruptionBudget")],
+    subresources: &[Subresource::STATUS],
     columns: &[
         name_column(),
         column("Min Available", "Pods that must stay available, as a number or a percentage."),

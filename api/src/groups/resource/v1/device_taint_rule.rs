@@ -19,7 +19,7 @@ const CONDITIONS_MAX: usize = 8;
 pub static KIND: Kind = Kind {
     plural: "devicetaintrules",
     scope: Scope::Cluster,
-    subresources: &[Subresource::status("DeviceTaintRule")],
+    subresources: &[Subresource::STATUS],
     generation: Generation::Spec,
     check,
     check_status_update: |new, old, errors| check_ratcheted(new, old, check_status, errors),

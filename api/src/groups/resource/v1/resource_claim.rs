@@ -21,7 +21,7 @@ const CONSUMERS_MAX: usize = 256;
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "resourceclaims",
-    subresources: &[Subresource::status("ResourceClaim")],
+    subresources: &[Subresource::STATUS],
     columns: &[name_column(), column("State", "Whether devices are allocated and reserved."), age_column()],
     cells,
     defaults: |claim| device_claim::defaults(&mut ResourceClaim::edit(claim).spec()),

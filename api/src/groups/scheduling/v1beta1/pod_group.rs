@@ -19,7 +19,7 @@ use crate::strategy::{Generation, Kind, Subresource};
 /// The kind.
 pub static KIND: Kind = Kind {
     plural: "podgroups",
-    subresources: &[Subresource::status("PodGroup")],
+    subresources: &[Subresource::STATUS],
     generation: Generation::Spec,
     served_by_default: false,
     defaults: |group: &mut Struct| {

@@ -20,7 +20,7 @@ const METADATA_MAX: usize = 256 * 1024;
 pub static KIND: Kind = Kind {
     plural: "volumeattachments",
     scope: Scope::Cluster,
-    subresources: &[Subresource::status("VolumeAttachment")],
+    subresources: &[Subresource::STATUS],
     returns_deleted: true,
     columns: &[
         name_column(),

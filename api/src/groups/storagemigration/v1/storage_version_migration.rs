@@ -19,7 +19,7 @@ const ENDS: [&str; 2] = ["Succeeded", "Failed"];
 pub static KIND: Kind = Kind {
     plural: "storageversionmigrations",
     scope: Scope::Cluster,
-    subresources: &[Subresource::status("StorageVersionMigration")],
+    subresources: &[Subresource::STATUS],
     columns: &[name_column(), column("Resource", "The resource to migrate."), column("Status", "How far it has come.")],
     cells,
     check,
