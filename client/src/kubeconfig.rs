@@ -102,10 +102,10 @@ pub struct Cluster {
     /// `https://host:port`.
     pub server: String,
     /// The authority's certificate, base64 of PEM.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_authority_data: Option<String>,
     /// The name to expect in the server's certificate instead of the host.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub tls_server_name: Option<String>,
 }
 
@@ -123,16 +123,16 @@ pub struct NamedUser {
 #[serde(rename_all = "kebab-case")]
 pub struct User {
     /// base64 of PEM.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub client_certificate_data: Option<String>,
     /// base64 of PEM.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub client_key_data: Option<String>,
     /// A bearer token.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
     /// A credential command.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub exec: Option<Exec>,
 }
 
@@ -151,10 +151,10 @@ pub struct Exec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub env: Vec<Value>,
     /// What is said when the command is not found.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub install_hint: Option<String>,
     /// `Never`: it asks nothing.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub interactive_mode: Option<String>,
 }
 
@@ -175,7 +175,7 @@ pub struct Context {
     /// An entry of `users`.
     pub user: String,
     /// The default namespace.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
 }
 

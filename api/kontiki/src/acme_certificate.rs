@@ -40,19 +40,19 @@ pub struct AcmeCertificateStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hosts: Vec<String>,
     /// When the certificate in the Secret expires.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub expiration_time: Option<Time>,
     /// When the certificate in the Secret is due for renewal.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub renewal_time: Option<Time>,
     /// The URL of the CA's directory. With another CA, issued, attempt and orders begin again.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub directory: String,
     /// The last certificate that the CA has issued, whatever the Secret holds now.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub issued: Option<Issued>,
     /// The order that is open or has failed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub attempt: Option<Attempt>,
     /// The orders that still count toward the limits of the namespace, the oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -104,7 +104,7 @@ pub struct Attempt {
     /// No further order is made before this time.
     pub retry_time: Time,
     /// Why the order has failed. It is absent while the order is open.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
 

@@ -25,15 +25,15 @@ pub const LISTED_MAX: usize = 100;
 #[serde(rename_all = "camelCase")]
 pub struct BackupRehearsalSpec {
     /// The time from the end of one run to the next, such as 7d, or "off". By default, there is only one run.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 40))]
     pub every: Option<String>,
     /// The namespace whose claims are rehearsed. The default is all namespaces.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 63), regex(pattern = "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
     pub namespace: Option<String>,
     /// Any text. Each new value asks for a run.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 100))]
     pub request: Option<String>,
 }
@@ -46,10 +46,10 @@ pub struct BackupRehearsalStatus {
     #[serde(default)]
     pub conditions: Vec<Condition>,
     /// When the last run ended that restored every backup.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub last_success_time: Option<Time>,
     /// The run that is under way, or else the last one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub run: Option<Run>,
 }
 

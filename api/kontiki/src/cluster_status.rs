@@ -48,12 +48,12 @@ pub struct ClusterState {
     #[serde(default)]
     pub conditions: Vec<Condition>,
     /// The feature level, which decides what the masters may store. It rises when an upgrade is committed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub feature_level: Option<u32>,
     /// When the newest good backup was made. If a master has --backup-to, only those that arrived there count.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub last_backup_time: Option<Time>,
     /// When the upgrade that is on trial commits itself.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub upgrade_commit_time: Option<Time>,
 }

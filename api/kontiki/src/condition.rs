@@ -67,7 +67,7 @@ pub struct Condition {
     /// When the status last changed.
     pub last_transition_time: Time,
     /// The generation of the object that the condition is about.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
 }
 

@@ -66,7 +66,7 @@ pub struct Claimant {
     /// that. One that is Waiting is not served, and gets the host when the others have left.
     pub role: Role,
     /// When its last Ingress stopped naming the host.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub unused_since: Option<Time>,
 }
 

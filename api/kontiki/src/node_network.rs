@@ -124,13 +124,13 @@ pub struct Record {
     /// The UDP port of keys of an even generation. Those of an odd one have the next port.
     pub port: u16,
     /// The address that the masters see the node at, if it is none of its own.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub nat: Option<IpAddr>,
     /// The node is not behind NAT, but the masters are: it reaches them only at their external addresses.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub outside: bool,
     /// The address that leads to the node from outside, by `--node-external-address`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub external: Option<IpAddr>,
     /// The node uses WireGuard wherever one of the two addresses is public. Agents up to 0.5 do not.
     #[serde(default, rename = "encryptsPublic", skip_serializing_if = "std::ops::Not::not")]
@@ -219,7 +219,7 @@ pub struct Paths {
     /// How.
     pub kind: PathKind,
     /// The relay's name, for [`PathKind::Relayed`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub via: Option<String>,
     /// How many there are.
     pub count: usize,

@@ -68,7 +68,7 @@ pub struct NodeStorageStatus {
     #[serde(default)]
     pub available: u64,
     /// Why this node cannot have images, if it cannot.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub unavailable: Option<String>,
     /// The size of each image by its handle. These no longer count as available.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -254,7 +254,7 @@ pub struct RestoreTask {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unwrapped: bool,
     /// Only the backups of this namespace may be chosen. It is left out when an administrator asks.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<Owner>,
 }
 
@@ -265,7 +265,7 @@ pub struct Owner {
     /// Its UID.
     pub uid: String,
     /// When it was created. This decides for a backup that records no owner.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<Time>,
 }
 
@@ -314,7 +314,7 @@ pub struct SharedDirectory {
     /// The directory's name.
     pub handle: String,
     /// The Secret with the key for CephFS. The node may read it while it has the task.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub secret_ref: Option<SecretReference>,
     /// The Ceph key itself, so that a new one changes the key of the task. It is never part of the object.
     #[serde(skip)]

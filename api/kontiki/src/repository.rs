@@ -77,7 +77,7 @@ pub struct Listed {
     /// Its good backups. The newest is last.
     pub backups: Vec<Snapshot>,
     /// Why it cannot be read.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
 

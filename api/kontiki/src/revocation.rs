@@ -39,7 +39,7 @@ pub struct Record {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keys: Vec<String>,
     /// When `kontiki revoke` wrote the row, in Unix seconds.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub revoked_at: Option<i64>,
     /// For a key, the common name of its certificate.
     #[serde(default, skip_serializing_if = "String::is_empty")]

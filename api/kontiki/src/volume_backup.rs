@@ -77,19 +77,19 @@ pub fn parse_max_pause(text: &str) -> Result<u32, &'static str> {
 #[serde(rename_all = "camelCase")]
 pub struct VolumeBackupPolicySpec {
     /// The time from the end of one backup to the next, such as 30m, 6h or 1d, or "off". It is at least a minute.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 40))]
     pub every: Option<String>,
     /// How many of the newest backups are kept. The default is 24.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 10000))]
     pub keep: Option<u32>,
     /// For how many days the last backup of the day is kept too. The default is 14.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 10000))]
     pub keep_daily: Option<u32>,
     /// The longest time for which a backup, a snapshot or a clone may pause the pods, from 1s to 1h. The default is 30s.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 40))]
     pub max_pause: Option<String>,
 }
@@ -102,13 +102,13 @@ pub struct VolumeBackupPolicyStatus {
     #[serde(default)]
     pub conditions: Vec<Condition>,
     /// The interval that is in effect.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub every: Option<String>,
     /// The moment that the newest backup shows.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub last_backup_time: Option<Time>,
     /// How far the backup has come that is under way. It changes at most every ten seconds.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<BackupProgress>,
 }
 
@@ -147,7 +147,7 @@ pub struct VolumeBackupSpec {
     /// The name of a PersistentVolumeClaim in the same namespace.
     pub claim_name: String,
     /// The ID of a backup that the claim's repository has already. Leave it out to ask for a new backup.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[0-9a-f]{8}$"))]
     pub id: Option<String>,
     /// Read every file of the claim's repository before the new backup, so that any damage is found and repaired.
@@ -163,16 +163,16 @@ pub struct VolumeBackupStatus {
     #[serde(default)]
     pub conditions: Vec<Condition>,
     /// The backup's ID in the repository.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
     /// The moment that the backup shows.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub time: Option<Time>,
     /// The UID of the claim that was backed up. Only a later backup of that very claim makes this one expire.
     #[serde(default, rename = "claimUID", skip_serializing_if = "Option::is_none")]
     pub claim_uid: Option<String>,
     /// Requests with the same value are served by one backup, which begins after all of them were created.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub batch: Option<String>,
 }
 

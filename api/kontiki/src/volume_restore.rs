@@ -23,7 +23,7 @@ pub struct VolumeRestoreSpec {
     /// The namespace of the claims.
     pub namespace: String,
     /// The namespace in which the backups were made. The default is that of the claims.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub source_namespace: Option<String>,
     /// The claims. With Replace and Move, they all go to one node.
     pub claims: Vec<RestoredClaim>,
@@ -31,7 +31,7 @@ pub struct VolumeRestoreSpec {
     #[serde(default)]
     pub mode: Mode,
     /// The node for the new data. By default, the scheduler chooses.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
 }
 
@@ -55,10 +55,10 @@ pub struct RestoredClaim {
     pub name: String,
     /// The backup's ID, or the UID of the claim whose newest backup is meant. The default is this claim's newest, and
     /// with Fill or another sourceNamespace the newest of all.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<String>,
     /// The size that the claim is to have, such as 20Gi, if that is more than it has.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub size: Option<String>,
 }
 
@@ -70,28 +70,28 @@ pub struct VolumeRestoreStatus {
     #[serde(default)]
     pub conditions: Vec<Condition>,
     /// What is being done, or how it has ended.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub step: Option<Step>,
     /// When that step began.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub step_time: Option<Time>,
     /// When this status was written.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub update_time: Option<Time>,
     /// The UID of the namespace that Fill serves. A later one with the same name gets nothing.
     #[serde(default, rename = "namespaceUID", skip_serializing_if = "Option::is_none")]
     pub namespace_uid: Option<String>,
     /// The node of the new data, once it is chosen.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
     /// The volumes whose data is replaced or moved.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<RestoredVolume>,
     /// The UIDs of the pods that have had the former data. It is set once the volumes are held.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub stopped_pods: Option<Vec<String>>,
     /// Why it is undone.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
 

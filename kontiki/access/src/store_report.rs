@@ -37,7 +37,7 @@ pub struct StoreReport {
     /// The state of the backups, if a master reports on them.
     pub backup: Option<BackupReport>,
     /// The applied index of the master that gathered this.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub reporter_applied: Option<u64>,
 }
 

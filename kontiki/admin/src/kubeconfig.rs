@@ -114,7 +114,6 @@ async fn masters(admin: &Admin) -> Result<Vec<(String, String)>> {
         name: String,
         address: IpAddr,
         port: u16,
-        #[serde(default)]
         external_address: Option<IpAddr>,
     }
     let own = &admin.via.master;

@@ -138,7 +138,6 @@ pub struct MasterRecord {
     /// The port of its API.
     pub port: u16,
     /// The master's address from outside the masters' network.
-    #[serde(default)]
     pub external_address: Option<IpAddr>,
 }
 

@@ -60,7 +60,6 @@ pub(crate) struct Setup {
     pub(crate) first_id: Option<u32>,
     /// An OCI runtime runs the containers. Such a shim starts none without [`ContainerSetup::oci`], and no other is sent
     /// that field, so neither needs a version.
-    #[serde(default)]
     pub(crate) oci: Option<OciSetup>,
 }
 
@@ -219,7 +218,6 @@ pub(crate) enum Reply {
         /// When, in nanoseconds since 1970.
         started_nanos: i64,
         /// Who runs a container's first process. Older shims leave it out.
-        #[serde(default)]
         user: Option<UserRecord>,
     },
     /// The output is being copied; the writing end of the input is attached, if there is one.
@@ -361,10 +359,8 @@ pub(crate) struct ContainerSetup {
     #[serde(default)]
     pub(crate) terminal: bool,
     /// Join the PID namespace of the running container with this id. Since version 3.
-    #[serde(default)]
     pub(crate) pid_namespace_of: Option<String>,
     /// A loaded AppArmor profile for all processes of the container. Since version 3.
-    #[serde(default)]
     pub(crate) apparmor: Option<String>,
     /// A last line without a line break is logged as partial. Since version 3.
     #[serde(default)]
@@ -372,7 +368,7 @@ pub(crate) struct ContainerSetup {
     /// The `config.json` for the pod's OCI runtime. The shim adds the user, the environment, namespaces to join, and
     /// the owners of devices that have none. Its first bind mounts are `binds`, in order; the shim sets their sources and
     /// adds their flags.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) oci: Option<serde_json::Value>,
     /// OCI hooks; those of one stage run in this order. The pod's record says whether its shim knows them.
     #[serde(default)]
@@ -456,13 +452,11 @@ pub(crate) struct DeviceSetup {
     /// Permission bits.
     pub(crate) mode: u32,
     /// Its group, unless that is root's. Since version 3.
-    #[serde(default)]
     pub(crate) group: Option<u32>,
     /// It was granted to this container: `user` and `group` are IDs of the container, by default those of its process.
     #[serde(default)]
     pub(crate) granted: bool,
     /// The owner of a granted device.
-    #[serde(default)]
     pub(crate) user: Option<u32>,
 }
 

@@ -62,13 +62,13 @@ pub(crate) struct Private {
     /// The account's namespace.
     pub namespace: String,
     /// The node the bound pod runs on.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<Reference>,
     /// The pod the token is bound to.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub pod: Option<Reference>,
     /// The secret the token is bound to.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub secret: Option<Reference>,
     /// The account.
     pub serviceaccount: Reference,

@@ -31,9 +31,9 @@ struct Master {
     name: String,
     address: IpAddr,
     port: u16,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     virtual_address: Option<IpAddr>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     external_address: Option<IpAddr>,
 }
 

@@ -62,7 +62,7 @@ pub struct Settings {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) disabled: String,
     /// The value of `--load-balancer-pool` for every master; `None` is the cluster's own.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub load_balancer_pool: Option<String>,
     /// Further flags of every master, with absolute paths.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -71,10 +71,10 @@ pub struct Settings {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) machines: bool,
     /// The memory of each host, in bytes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) memory: Option<i64>,
     /// The value of `--registry`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) registry: Option<u16>,
     /// Each address of this machine with the cluster's port that it leads to.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

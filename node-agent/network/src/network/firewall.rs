@@ -90,7 +90,7 @@ struct Record {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Published {
     address: IpAddr,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     second_address: Option<IpAddr>,
     ports: Vec<HostPort>,
 }

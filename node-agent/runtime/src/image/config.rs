@@ -32,7 +32,6 @@ struct Document {
     os: String,
     #[serde(default)]
     architecture: String,
-    #[serde(default)]
     config: Option<RunConfig>,
     rootfs: RootFs,
 }

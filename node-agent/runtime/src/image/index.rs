@@ -39,7 +39,6 @@ pub(super) struct Index {
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     node_only: BTreeSet<String>,
     /// Where the agent looks for archives.
-    #[serde(default)]
     pub(super) archive_directory: Option<PathBuf>,
     /// By `repository@digest`: the blobs that lead from that digest to the configuration, in that order.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -62,7 +61,6 @@ pub(super) struct Entry {
 pub(super) struct Archive {
     length: u64,
     modified_nanos: i128,
-    #[serde(default)]
     inode: Option<(u64, i128)>,
     pub(super) references: Vec<String>,
     /// Those of its images. Empty if an earlier release has imported it.

@@ -32,10 +32,9 @@ pub(super) struct SandboxRecord {
     #[serde(default)]
     pub(super) share_pid: bool,
     /// The node's ID that is root in the pod's user namespace.
-    #[serde(default)]
     pub(super) first_id: Option<u32>,
     /// The OCI runtime that runs the containers. An earlier release skips it, and the shim then starts no container.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) oci: Option<OciRuntime>,
     /// The shim runs hooks and knows granted devices. Older ones of version 4 would ignore both.
     #[serde(default)]
