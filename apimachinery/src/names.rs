@@ -231,7 +231,7 @@ pub fn cidr(range: &str) -> Vec<String> {
 /// Checks a name that has to be there and is safe as one segment of a URL path.
 pub fn check_required_segment(name: &str, path: &Path<'_>, errors: &mut Errors) {
     errors.check_not_empty(path, name);
-    errors.invalid_each(path, name, path_segment(name));
+    errors.check(path, name, path_segment);
 }
 
 /// Checks a path with a domain before it, such as `example.com/controller`.
@@ -242,7 +242,7 @@ pub fn check_domain_prefixed_path(value: &str, path: &Path<'_>, errors: &mut Err
     }
     match value.split_once('/') {
         Some((domain, rest)) if !domain.is_empty() && !rest.is_empty() => {
-            errors.invalid_each(path, domain, dns1123_subdomain(domain));
+            errors.check(path, domain, dns1123_subdomain);
             if !rest.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-._~%!$&'()*+,;=:".contains(&byte)) {
                 errors.invalid(path, rest, format!("Invalid path (regex used for validation is '{HTTP_PATH}')"));
             }
@@ -294,10 +294,7 @@ pub fn percent(value: &str) -> Vec<String> {
 ///
 /// `random` is one draw from the caller's generator; all 27^5 suffixes are equally likely but for a bias below 2^-40.
 pub fn generate(base: &str, mut random: u64) -> String {
-    let mut end = base.len().min(LABEL_MAX - GENERATED_SUFFIX);
-    while !base.is_char_boundary(end) {
-        end -= 1;
-    }
+    let end = base.floor_char_boundary(LABEL_MAX - GENERATED_SUFFIX);
     let mut name = base[..end].to_owned();
     for _ in 0..GENERATED_SUFFIX {
         let letters = SUFFIX_ALPHABET.len() as u64;

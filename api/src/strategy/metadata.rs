@@ -17,7 +17,7 @@ pub(super) fn check(kind: &Kind, object: &Object, errors: &mut Errors) {
     if object.name().is_empty() {
         errors.required(&path.field("name"), "name or generateName is required");
     } else {
-        errors.invalid_each(&path.field("name"), object.name(), (kind.name_rule)(object.name()));
+        errors.check(&path.field("name"), object.name(), kind.name_rule);
     }
     match (kind.is_namespaced(), object.namespace()) {
         (true, "") => errors.required(&path.field("namespace"), ""),

@@ -94,13 +94,13 @@ impl Struct {
 
     /// The field with this index in the type.
     pub fn by_index(&self, index: u16) -> Option<&Node> {
-        let position = self.fields.binary_search_by_key(&index, |(index, _)| *index).ok()?;
+        let position = self.position(index).ok()?;
         Some(&self.fields[position].1)
     }
 
     /// Sets the field with this index in the type.
     pub fn put(&mut self, index: u16, node: Node) {
-        match self.fields.binary_search_by_key(&index, |(index, _)| *index) {
+        match self.position(index) {
             Ok(position) => self.fields[position].1 = node,
             Err(position) => self.fields.insert(position, (index, node)),
         }
@@ -108,7 +108,7 @@ impl Struct {
 
     /// Removes the field with this index in the type.
     pub fn take(&mut self, index: u16) -> Option<Node> {
-        let position = self.fields.binary_search_by_key(&index, |(index, _)| *index).ok()?;
+        let position = self.position(index).ok()?;
         Some(self.fields.remove(position).1)
     }
 
@@ -131,7 +131,7 @@ impl Struct {
     /// The field's value, to be changed.
     pub fn get_mut(&mut self, name: &str) -> Option<&mut Node> {
         let index = self.ty.field(name)?.0;
-        let position = self.fields.binary_search_by_key(&index, |(index, _)| *index).ok()?;
+        let position = self.position(index).ok()?;
         Some(&mut self.fields[position].1)
     }
 
@@ -153,7 +153,7 @@ impl Struct {
         let Some((index, field)) = self.ty.field(name) else {
             panic!("{:?} has no field {name}", self.ty);
         };
-        let position = match self.fields.binary_search_by_key(&index, |(index, _)| *index) {
+        let position = match self.position(index) {
             Ok(position) => position,
             Err(position) => {
                 self.fields.insert(position, (index, Node::zero(&field.kind)));
@@ -184,6 +184,11 @@ impl Struct {
             node.canonical_quantities(&field.kind);
         }
     }
+
+    /// Where the field with this index stands among those that are set, or where it would be inserted.
+    fn position(&self, index: u16) -> Result<usize, usize> {
+        self.fields.binary_search_by_key(&index, |(index, _)| *index)
+    }
 }
 
 impl Node {
@@ -197,11 +202,9 @@ impl Node {
             FieldKind::Int32 | FieldKind::Int64 | FieldKind::IntOrString => Self::Int(0),
             FieldKind::Float => Self::Float(0.0),
             FieldKind::Raw | FieldKind::FieldsV1 => Self::Null,
-            FieldKind::OrBool(ty) | FieldKind::OrList(ty) => Self::Struct(Struct::new(ty)),
-            FieldKind::Open(_) => Self::Map(Map::default()),
-            FieldKind::Struct(ty) => Self::Struct(Struct::new(ty)),
+            FieldKind::Struct(ty) | FieldKind::OrBool(ty) | FieldKind::OrList(ty) => Self::Struct(Struct::new(ty)),
             FieldKind::List(_) => Self::List(vec![]),
-            FieldKind::Map(_) => Self::Map(Map::default()),
+            FieldKind::Map(_) | FieldKind::Open(_) => Self::Map(Map::default()),
         }
     }
 

@@ -147,11 +147,6 @@ impl Node {
         self.at(path).and_then(Self::as_i64)
     }
 
-    /// The truth value at a path.
-    pub fn bool_at(&self, path: &str) -> Option<bool> {
-        self.at(path).and_then(Self::as_bool)
-    }
-
     /// The list at a path; empty if absent.
     pub fn items_at(&self, path: &str) -> &[Self] {
         self.at(path).map_or(&[], Self::items)
