@@ -79,7 +79,13 @@ fn read_package(schema: &Path, listed: &[String], types: &mut Types) -> Result<(
         let column = |index: usize| row.get(index).map_or("", String::as_str);
         let name = format!("{package}.{}", column(0));
         if column(1) == "-" {
-            let ty = Type { group: group.clone(), version: version.clone(), object: column(2) == "object", atomic: column(5) == "atomic", fields: vec![] };
+            let ty = Type {
+                group: group.clone(),
+                version: version.clone(),
+                object: column(2) == "object",
+                atomic: column(5) == "atomic",
+                fields: vec![],
+            };
             types.insert(name, ty);
             continue;
         }

@@ -12,7 +12,7 @@ use super::workload;
 use crate::groups::core::v1::{pod_spec::check_not_negative, pod_template};
 use crate::meta::check_ratcheted;
 use crate::strategy::{Generation, Kind, Subresource};
-use crate::table::{CONTAINERS, Cell, IMAGES, SELECTOR, age_column, integer, name_column};
+use crate::table::Cell;
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -20,16 +20,7 @@ pub static KIND: Kind = Kind {
     short_names: &["rs"],
     categories: &["all"],
     subresources: &[Subresource::SCALE, Subresource::STATUS],
-    columns: &[
-        name_column(),
-        integer("Desired", "The desired number of pods."),
-        integer("Current", "The current number of pods."),
-        integer("Ready", "The number of ready pods."),
-        age_column(),
-        CONTAINERS,
-        IMAGES,
-        SELECTOR,
-    ],
+    columns: workload::REPLICA_COLUMNS,
     cells,
     generation: Generation::Spec,
     scale: Some(workload::SCALE),

@@ -12,7 +12,19 @@ use apimachinery::{
 use crate::groups::core::v1::{pod_spec::check_not_negative, pod_template};
 use crate::meta::shown;
 use crate::strategy::ScaleFields;
-use crate::table::{Cell, or_none};
+use crate::table::{CONTAINERS, Cell, Column, IMAGES, SELECTOR, age_column, integer, name_column, or_none};
+
+/// The columns of a ReplicaSet and of a ReplicationController.
+pub(crate) const REPLICA_COLUMNS: &[Column] = &[
+    name_column(),
+    integer("Desired", "The desired number of pods."),
+    integer("Current", "The current number of pods."),
+    integer("Ready", "The number of ready pods."),
+    age_column(),
+    CONTAINERS,
+    IMAGES,
+    SELECTOR,
+];
 
 /// Scaling by `spec.replicas`.
 pub(crate) const SCALE: ScaleFields =

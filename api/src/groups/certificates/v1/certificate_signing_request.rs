@@ -55,10 +55,7 @@ pub static KIND: Kind = Kind {
     plural: "certificatesigningrequests",
     short_names: &["csr"],
     scope: Scope::Cluster,
-    subresources: &[
-        Subresource::part("approval"),
-        Subresource::STATUS,
-    ],
+    subresources: &[Subresource::part("approval"), Subresource::STATUS],
     parts: &[Part { name: "approval", prepare: prepare_for_approval, check: conditions::check_kept }],
     selectable: &FIELDS,
     field_paths: &field_paths(&FIELDS),

@@ -13,9 +13,7 @@ use apimachinery::{
 };
 
 use crate::groups::core::v1::{pod_spec, pod_template};
-use crate::strategy::{
-    Generation, Kind, PROXY_VERBS, Part, SelectableField, Subresource, field_paths,
-};
+use crate::strategy::{Generation, Kind, PROXY_VERBS, Part, SelectableField, Subresource, field_paths};
 use crate::table::{age_column, column, name_column, wide};
 
 mod app_armor;

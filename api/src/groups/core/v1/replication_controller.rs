@@ -12,7 +12,7 @@ use apimachinery::{
 use crate::groups::apps::v1::workload;
 use crate::groups::core::v1::{pod_spec::check_not_negative, pod_template};
 use crate::strategy::{Generation, Kind, SelectableField, Subresource, field_paths};
-use crate::table::{CONTAINERS, Cell, IMAGES, SELECTOR, age_column, integer, name_column};
+use crate::table::Cell;
 
 const FIELDS: [SelectableField; 1] = [SelectableField { absent: "0", ..SelectableField::text("status.replicas") }];
 
@@ -24,16 +24,7 @@ pub static KIND: Kind = Kind {
     subresources: &[Subresource::SCALE, Subresource::STATUS],
     selectable: &FIELDS,
     field_paths: &field_paths(&FIELDS),
-    columns: &[
-        name_column(),
-        integer("Desired", "The desired number of pods."),
-        integer("Current", "The current number of pods."),
-        integer("Ready", "The number of ready pods."),
-        age_column(),
-        CONTAINERS,
-        IMAGES,
-        SELECTOR,
-    ],
+    columns: workload::REPLICA_COLUMNS,
     cells,
     generation: Generation::Spec,
     scale: Some(workload::SCALE),

@@ -18,8 +18,7 @@ use crate::table::{Cell, age_column, column, name_column, wide};
 pub(super) const GROUP: &str = "rbac.authorization.k8s.io";
 
 /// What is alike in all four kinds: names may contain colons.
-pub(super) const BASE: Kind =
-    Kind { name_rule: names::path_segment, create_on_update: true, ..Kind::BASE };
+pub(super) const BASE: Kind = Kind { name_rule: names::path_segment, create_on_update: true, ..Kind::BASE };
 
 /// What both kinds of binding have in common.
 pub(super) const BINDING: Kind = Kind {
