@@ -235,9 +235,7 @@ async fn serve(
         Some(ended) = tasks.join_next() => ended.map_err(anyhow::Error::from).flatten(),
     };
     crashes.note_end(&ended);
-    step_aside(&store, &api).await;
-    parts.cancel();
-    finish(tasks, &api).await;
+    finish(tasks, &parts, &store, &api).await;
     stop_store(dir, &store, ended).await
 }
 
@@ -310,8 +308,11 @@ fn own_routes(
         .merge(join::routes(service.clone())))
 }
 
-/// Waits for the components, and for the audit events of their last requests.
-async fn finish(mut tasks: JoinSet<Result<()>>, api: &ApiServer) {
+/// Hands over, stops the components, and waits for them and for the audit events of their last requests.
+async fn finish(mut tasks: JoinSet<Result<()>>, parts: &CancellationToken, store: &Store, api: &ApiServer) {
+    step_aside(store, api).await;
+    parts.cancel();
+
     while let Some(task) = tasks.join_next().await {
         if let Ok(Err(error)) = task {
             tracing::warn!(error = format!("{error:#}"), "a component of the master did not shut down cleanly");

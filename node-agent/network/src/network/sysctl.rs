@@ -159,7 +159,7 @@ mod tests {
         std::os::unix::fs::symlink(netns::path(&sealed), path(4, 3)).unwrap();
 
         raise_cluster_limits_below(root.path());
-        let values = |family| [1, 2, 3].map(|number| read_number(&path(family, number)));
+        let values = |family| [1, 2, 3].map(|number| read_number(path(family, number)));
         assert_eq!(values(4), [Some(8192), Some(100_000), Some(1024)]);
         assert_eq!(values(6), [Some(0), None, Some(32_768)]);
     }
