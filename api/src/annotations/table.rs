@@ -84,7 +84,7 @@ pub(super) const WRITTEN_BY_KONTIKI: &[(&str, &str, &str)] = &[
     ("backup.kontiki.io/restoring", "Namespace, its objects", "The restore of the namespace is unfinished"),
     ("backup.kontiki.io/state", "PersistentVolume", "Its last backups, and the error of a failing one"),
     ("kontiki.io/acme-directory kontiki.io/issued-by", "Secret", "The CA of its certificate, and the label that lets Kontiki renew it"),
-    ("kontiki.io/acme-status", "Ingress, Gateway", "Why a certificate is missing or is not renewed"),
+    ("kontiki.io/acme-status", "Ingress, Gateway", "Why a certificate is missing or is not renewed, in lines `REASON: MESSAGE` or `REASON: Secret NAME: MESSAGE`"),
     ("kontiki.io/api-only kontiki.io/message", "Lease", "The label of a master that serves only the API, and the reason"),
     ("kontiki.io/writes-in-doubt", "Lease", "The label of a master that keeps writes which the cluster may have lost"),
     ("kontiki.io/damaged-files", "Lease", "The label of a master that has found damaged files on its disk"),
