@@ -9,6 +9,7 @@ mod ast;
 pub mod authorizer;
 mod checker;
 mod constants;
+mod cost;
 pub mod device;
 mod environment;
 mod error;

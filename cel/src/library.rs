@@ -5,7 +5,6 @@
 
 mod aggregates;
 mod authorization;
-pub(crate) mod cost;
 mod formats;
 mod interpolation;
 mod lists;

@@ -5,7 +5,7 @@ mod operators;
 mod optionals;
 mod time;
 
-use crate::library::cost::{only, read_once};
+use crate::cost::{only, read_once};
 use crate::{Context, Error, Estimate, Library, Operand, Type, Value, traversal_cost};
 
 const A: Type = Type::Param("A");

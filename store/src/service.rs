@@ -19,7 +19,7 @@ mod request_id;
 mod snapshot;
 mod watch;
 
-use futures_util::{FutureExt as _, stream::BoxStream};
+use futures_util::FutureExt as _;
 use proto::{
     etcdserverpb::{
         auth_server::AuthServer, cluster_server::ClusterServer, lease_server::LeaseServer,
@@ -29,11 +29,17 @@ use proto::{
     v3electionpb::election_server::ElectionServer,
     v3lockpb::lock_server::LockServer,
 };
-use tonic::{Response, Status};
+use tonic::Response;
 
 pub(crate) use self::calls::Calls;
 use self::{calls::Call, watch::WatchServer};
-use crate::{command::REQUEST_BYTES_MAX, env::Routes, member::store::Store, state_machine::watch::group::Groups};
+use crate::{
+    command::REQUEST_BYTES_MAX,
+    env::Routes,
+    member::store::Store,
+    state_machine::watch::group::Groups,
+    transport::{Replies, Reply},
+};
 
 /// What clients that look for features are told.
 pub(crate) const ETCD_VERSION: &str = "3.6.0";
@@ -50,11 +56,6 @@ pub const IMPAIRMENTS: &str = "kontiki-impairments";
 pub const SNAPSHOT_UP_TO_DATE: &str = "kontiki-snapshot-up-to-date";
 /// A request and what gRPC puts around it, as etcd allows.
 const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_MAX + 512 * 1024;
-
-/// The outcome of a gRPC call.
-pub(crate) type Reply<T> = Result<Response<T>, Status>;
-/// The messages of a gRPC call that answers with a stream.
-pub(crate) type Replies<T> = BoxStream<'static, Result<T, Status>>;
 
 /// All services, for one port.
 pub(crate) fn routes(store: &Store) -> Routes {

@@ -2,8 +2,8 @@
 
 use std::cmp::Ordering;
 
-use super::cost::{TRAVERSAL, only, scaled};
 use super::{ORDERED, index_value};
+use crate::cost::{TRAVERSAL, only, scaled};
 use crate::{Context, Error, Estimate, Implementation, Library, List, Operand, Type, Value, limits};
 
 pub(super) fn declare(library: &mut Library) {

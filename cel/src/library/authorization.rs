@@ -2,8 +2,8 @@
 
 use apimachinery::names;
 
-use super::cost::{NEW_LIST, TRAVERSAL, only, scaled};
 use crate::authorizer::{Check, Decision};
+use crate::cost::{NEW_LIST, TRAVERSAL, only, scaled};
 use crate::{Arena, Context, Error, Library, Opaque, Type, Value};
 
 const AUTHORIZER_NAME: &str = "kubernetes.authorization.Authorizer";

@@ -3,8 +3,8 @@
 use apimachinery::names;
 use apimachinery::structural::is_of_format;
 
-use super::cost::{self, TRAVERSAL, only, scaled};
 use super::url::Url;
+use crate::cost::{self, TRAVERSAL, only, scaled};
 use crate::{Context, Error, Library, Opaque, Type, Value};
 
 const NAME: &str = "kubernetes.NamedFormat";

@@ -2,7 +2,7 @@
 
 use apimachinery::validation::quoted;
 
-use super::cost::{self, TRAVERSAL, only, scaled};
+use crate::cost::{self, TRAVERSAL, only, scaled};
 use crate::{Context, Error, ErrorKind, Library, Type, Value, limits};
 
 /// The most digits after the decimal point. No double has more.

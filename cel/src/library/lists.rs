@@ -3,8 +3,8 @@
 use std::cmp::Ordering;
 
 use super::aggregates::{is_ordered, position};
-use super::cost::{NEW_LIST, TRAVERSAL, scaled};
 use super::{ORDERED, collect, push};
+use crate::cost::{NEW_LIST, TRAVERSAL, scaled};
 use crate::{Context, Error, Estimate, Library, List, Operand, Type, Value, limits};
 
 pub(super) fn declare(library: &mut Library) {

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use apimachinery::cidr::Cidr;
 
-use super::cost::{self, TRAVERSAL, only, scaled};
+use crate::cost::{self, TRAVERSAL, only, scaled};
 use crate::{Context, Error, Library, Opaque, Type, Value, traversal_cost};
 
 pub(super) mod parse;

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use apimachinery::quantity::{ParseError, Quantity};
 
-use super::cost;
+use crate::cost;
 use crate::{Context, Error, Library, Opaque, Type, Value};
 
 const NAME: &str = "kubernetes.Quantity";

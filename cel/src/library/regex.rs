@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::cost::{self, only};
+use crate::cost::{self, only};
 use crate::{Context, Error, ErrorKind, Estimate, Library, Operand, Prepared, Type, Value};
 
 mod cache;

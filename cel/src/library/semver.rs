@@ -1,6 +1,6 @@
 //! Kubernetes' library for semantic versions.
 
-use super::cost;
+use crate::cost;
 use crate::{Context, Error, Library, Opaque, Type, Value};
 
 mod parse;

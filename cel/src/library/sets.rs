@@ -1,6 +1,6 @@
 //! CEL's set extension: lists compared as sets.
 
-use super::cost::only;
+use crate::cost::only;
 use crate::{Context, Error, Library, Type, Value};
 
 pub(super) fn declare(library: &mut Library) {

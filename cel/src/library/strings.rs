@@ -1,7 +1,7 @@
 //! Version 2 of CEL's string extension except `format`, and `jsonpatch.escapeKey`. Indexes count code points.
 
-use super::cost::{self, TRAVERSAL, only, scaled};
 use super::{collect, index_value};
+use crate::cost::{self, TRAVERSAL, only, scaled};
 use crate::{Context, Error, Estimate, Library, Operand, Type, Value, traversal_cost};
 
 pub(super) fn declare(library: &mut Library) {

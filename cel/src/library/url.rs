@@ -1,6 +1,7 @@
 //! Kubernetes' URL library.
 
-use super::{collect, cost};
+use super::collect;
+use crate::cost;
 use crate::{Context, Error, Library, Opaque, Type, Value};
 
 mod parse;

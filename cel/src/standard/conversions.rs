@@ -6,7 +6,7 @@ use apimachinery::time::parse_duration;
 
 use super::A;
 use crate::Type::{Bool, Bytes, Double, Duration, Int, Uint};
-use crate::library::cost::read_once;
+use crate::cost::read_once;
 use crate::{Context, Error, Estimate, Implementation, Library, Timestamp, Type, Value, traversal_cost};
 
 pub(super) fn declare(library: &mut Library) {

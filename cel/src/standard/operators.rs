@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use super::{A, B};
 use crate::Type::{Bool, Bytes, Double, Duration, Int, Timestamp, Uint};
-use crate::library::cost::only;
+use crate::cost::only;
 use crate::value::BYTES_PER_STEP;
 use crate::{Context, Error, Estimate, Implementation, Library, Operand, Type, Value, traversal_cost};
 

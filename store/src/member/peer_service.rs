@@ -36,7 +36,7 @@ use crate::{
         state_machine::SnapshotData,
         type_config::{Types, Vote},
     },
-    service::{Replies, Reply},
+    transport::{Replies, Reply},
 };
 
 /// Messages with one member's proposals under way at once; more wait in the stream.

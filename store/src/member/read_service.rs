@@ -9,7 +9,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::peer_service::sender;
 use crate::{
     consensus::{read_index::Witness, replica::Replica},
-    service::{Replies, Reply},
+    transport::{Replies, Reply},
 };
 
 /// The service of one member.
