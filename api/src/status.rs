@@ -48,6 +48,11 @@ pub enum Reason {
 }
 
 impl Reason {
+    /// The reason with this name. A webhook may send any other word.
+    pub fn named(name: &str) -> Option<Self> {
+        serde_json::from_value(name.into()).ok()
+    }
+
     /// The HTTP status code that goes with the reason.
     pub const fn code(self) -> u16 {
         match self {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use api::status::{Cause, Details, Status};
+use api::status::{Cause, Details, Reason, Status};
 use apimachinery::{
     codec::json,
     size::{self, clip},
@@ -166,7 +166,7 @@ fn denial(webhook: &str, given: &Value) -> Status {
         Some(explanation) => format!("{denied}: {explanation}"),
         None => format!("{denied} without explanation"),
     });
-    status.reason = serde_json::from_value(reason.into()).ok();
+    status.reason = Reason::named(&reason);
     let code = u16::try_from(given.code()).ok();
     status.code = code.filter(|code| (400..1000).contains(code)).unwrap_or(400);
     let details = given.details();
