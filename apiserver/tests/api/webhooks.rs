@@ -72,7 +72,7 @@ async fn a_broken_webhook_is_called_once_and_can_be_deleted() {
         let message = api.get(&format!("/api/v1/namespaces/default/pods/any/{subresource}")).await.refusal(400);
         assert_eq!(message, "admission webhook \"deny.example.com\" denied the request: never");
     }
-    drop(server);
+    server.stop().await;
     fails_with(&api, &json!({}), "connect: connection refused").await;
     api.delete(&format!("{VALIDATING}/hooks")).await.expect(200);
     testing::eventually(SOON, async || {

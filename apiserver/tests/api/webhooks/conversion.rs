@@ -113,7 +113,7 @@ async fn objects_stay_readable_when_the_storage_version_changes() {
     assert_eq!(list["items"][1]["spec"], json!({ "host": "near", "port": "80" }));
     assert_eq!(server.take()[0].1["request"]["objects"].as_array().unwrap().len(), 1, "only the old one is converted");
     api.put(&format!("{V2}/old"), &list["items"][1]).await.expect(200);
-    drop(server);
+    server.stop().await;
     assert_eq!(names(&api.get(V2).await.expect(200)), ["new", "old"], "the update stored it as v2");
 }
 
@@ -137,7 +137,7 @@ async fn controllers_delete_objects_without_the_webhook() {
     for object in [held, widget("plain", "far")] {
         api.post(V2, &object).await.expect(201);
     }
-    drop(server);
+    server.stop().await;
     let path = format!("{V2}/held");
     let message = api.get(&path).await.refusal(500);
     assert!(message.starts_with("conversion webhook for hooks.example.com/v1, Kind=Widget failed: Post "), "{message}");

@@ -64,7 +64,7 @@ pub(crate) struct State {
     pub(crate) frozen: AtomicBool,
 }
 
-/// Dropping it closes its port and all its connections.
+/// Dropping it closes its port and all its connections, a moment later. [`Server::stop`] waits for that.
 pub(crate) struct Server {
     pub(crate) port: u16,
     pub(crate) state: Arc<State>,
@@ -79,6 +79,17 @@ impl Server {
         let mut task = JoinSet::new();
         task.spawn(listen(listener, certificate.acceptor.clone(), state.clone()));
         Self { port, state, bundle: certificate.bundle.clone(), _listener: task }
+    }
+
+    /// Returns when no task is left that could answer a request.
+    pub(crate) async fn stop(self) {
+        let state = Arc::downgrade(&self.state);
+        drop(self);
+        testing::eventually(std::time::Duration::from_secs(30), async || match state.strong_count() {
+            0 => Ok(()),
+            tasks => Err(format!("{tasks} tasks of the webhook still run")),
+        })
+        .await;
     }
 
     /// The `clientConfig` for a path.
