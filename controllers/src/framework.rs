@@ -15,8 +15,11 @@ use self::caches::{Cached, Caches};
 use self::plan::Plan;
 
 pub mod caches;
+mod failures;
 pub(crate) mod options;
 pub mod plan;
+
+pub use failures::{Failure, Failures, Verb};
 
 /// Who all controllers are.
 pub const IDENTITY: Identity =
@@ -128,33 +131,15 @@ pub struct Context<'a> {
     pub watching_since: Instant,
     /// For names.
     pub seed: u64,
-    /// Why the last plan of this key failed.
-    pub last_failure: Option<Failure>,
+    /// What failed of this key's last plan. A new leader knows of nothing until it has tried. The plan must repeat a write
+    /// that it reports as failed, or the failure counts as over.
+    pub last_failures: Failures,
 }
 
 impl Context<'_> {
     /// The time from `earlier` to this reconcile; zero if it is later.
     pub(crate) fn elapsed_since(&self, earlier: Instant) -> Duration {
         self.instant.saturating_duration_since(earlier)
-    }
-}
-
-/// Why a plan failed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{message}")]
-pub struct Failure {
-    /// In CamelCase: the server's reason, or `Unconfirmed`.
-    pub reason: String,
-    /// For people.
-    pub message: String,
-}
-
-impl From<kube::Error> for Failure {
-    fn from(error: kube::Error) -> Self {
-        match error {
-            kube::Error::Api(status) => Self { reason: status.reason.clone(), message: status.message.clone() },
-            other => Self { reason: "Unreachable".to_owned(), message: other.to_string() },
-        }
     }
 }
 

@@ -27,7 +27,7 @@ use crate::framework::caches::resources::{
     SECRETS, SERVICE_ACCOUNTS, SERVICES,
 };
 use crate::framework::caches::{Cached, Caches, Lookup};
-use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest, Step};
+use crate::framework::plan::{Action, Plan, PlannedRequest};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch};
 use crate::ingress::challenges;
 use crate::ingress::class::NAME as CLASS;
@@ -522,9 +522,7 @@ fn serve(
         GatewayStatus::edit(&mut output.status).attached_listener_sets().make_json();
         requests.push(status_patch(resource, &gateway.metadata, &output.status));
     }
-    if !requests.is_empty() {
-        plan.steps.push(Step { requests, concurrency: Concurrency::Together, always: true });
-    }
+    plan.independent(Plan::of(requests));
     plan
 }
 

@@ -17,7 +17,7 @@ use crate::framework::caches::resources::{
 };
 use crate::framework::caches::{Cached, Caches, decode_as, mentions};
 use crate::framework::plan::{Action, Plan, PlannedRequest, normal, warning};
-use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch};
+use crate::framework::{Context, Controller, Item, Occurrence, Verb, Waker, Watch};
 use crate::meta;
 
 mod definitions;
@@ -249,7 +249,11 @@ fn advance(context: &Context<'_>, plan: &mut Plan, chart: &Chart, parts: &Parts<
         } else {
             create
         });
-        return Some(status::of_creation(context.last_failure.as_ref()).or_else(between).unwrap_or(State::Running));
+        return Some(
+            status::of_creation(context.last_failures.of(Verb::Create, &JOBS))
+                .or_else(between)
+                .unwrap_or(State::Running),
+        );
     };
     match Progress::of(&job) {
         Progress::Running => {

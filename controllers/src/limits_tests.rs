@@ -32,7 +32,7 @@ fn workload(bytes: usize) -> Value {
 }
 
 fn created<'a>(plan: &'a Plan, plural: &str) -> Vec<&'a Value> {
-    let bodies = plan.steps.iter().flat_map(|step| &step.requests).filter_map(|request| match &request.action {
+    let bodies = plan.requests().filter_map(|request| match &request.action {
         Action::Create { resource, body } if resource.plural == plural => Some(body),
         _ => None,
     });

@@ -166,10 +166,9 @@ fn report(plan: &mut Plan, view: &View<'_>, name: &str, findings: Findings) {
 /// Type, whether it holds, reason and message of each condition.
 type Findings = [(&'static str, bool, &'static str, String); 5];
 
-fn findings(view: &View<'_>, blocking: &[&AggregatedApi], last_failure: Option<&Failure>) -> Findings {
+fn findings(view: &View<'_>, blocking: &[&AggregatedApi], failure: Option<&Failure>) -> Findings {
     let blocker = |api: &&AggregatedApi| format!("APIService {}.{} is unavailable", api.version, api.group);
     let blockers = Vec::from_iter(blocking.iter().map(blocker));
-    let failure = last_failure.filter(|failure| !["Unconfirmed", "Conflict"].contains(&failure.reason.as_str()));
     let instances = |content: &Content| format!("{} has {} resource instances", content.resource, content.count);
     let contents: Vec<String> = view.contents.iter().map(instances).collect();
     let held = view.contents.iter().flat_map(|content| &content.finalizers);
@@ -236,7 +235,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let contents: Vec<Content> =
         resources.iter().filter_map(|resource| content(context, resource, &item.key.name)).collect();
     let view = View { namespace: &namespace, resources: &resources, contents: &contents, now: context.now };
-    Some(reconcile(&view, &aggregated, context.last_failure.as_ref()))
+    Some(reconcile(&view, &aggregated, context.last_failures.iter().find(|failure| !failure.is_race())))
 }
 
 fn content(context: &Context<'_>, resource: &Resource, namespace: &str) -> Option<Content> {

@@ -150,7 +150,7 @@ fn await_stop(context: &Context<'_>, pod: &Pod, entry: &Cached, node: &str, wait
         plan.wake(wait - waited);
     } else {
         let evidence = Evidence::of_deleted_node(&mut plan, node);
-        plan.steps.extend(remove(pod, &evidence).steps);
+        plan.branch(remove(pod, &evidence));
     }
     plan
 }

@@ -161,7 +161,7 @@ pub(crate) fn gather(kind: &Kind, context: &Context<'_>, item: &Item) -> Option<
             related_nodes: &related_nodes,
             now: context.now,
             seed: context.seed,
-            last_failure: context.last_failure.clone(),
+            last_failure: context.last_failures.iter().next().cloned(),
         },
         pause,
     ))

@@ -56,7 +56,7 @@ status: {replicas: 0}";
     #[test]
     fn a_missing_pod_is_created_in_its_name() {
         let plan = plan_for(&caches(ONE), &CONTROLLER, "replicationcontrollers a/web");
-        let Action::Create { body, .. } = &plan.steps[0].requests[0].action else { panic!("{plan}") };
+        let Action::Create { body, .. } = &plan.requests().next().unwrap().action else { panic!("{plan}") };
         let owner = &body["metadata"]["ownerReferences"][0];
         assert_eq!((&owner["apiVersion"], &owner["kind"]), (&"v1".into(), &"ReplicationController".into()));
         let status = r#"patch replicationcontrollers/status a/web {"status":{"observedGeneration":1}}"#;

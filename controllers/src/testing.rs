@@ -15,7 +15,7 @@ use crate::framework::caches::resources as known;
 use crate::framework::caches::{Caches, Served};
 use crate::framework::options::Options;
 use crate::framework::plan::Plan;
-use crate::framework::{Context, Controller, Failure, Item};
+use crate::framework::{Context, Controller, Failure, Failures, Item, Verb};
 
 /// The time at which every test happens.
 pub(crate) const NOW: &str = "2026-01-01T00:10:00Z";
@@ -23,26 +23,33 @@ pub(crate) const NOW: &str = "2026-01-01T00:10:00Z";
 /// Given these objects, the controller plans this for `"<plural> <namespace>/<name>"`.
 #[track_caller]
 pub(crate) fn check(controller: &Controller, item: &str, given: &str, expect: Expect) {
-    expect.assert_eq(&plan(0, controller, item, given, None));
+    expect.assert_eq(&plan(0, controller, item, given, Failures::default()));
 }
 
 /// The same, when nothing changed for some seconds.
 #[track_caller]
 pub(crate) fn check_after(seconds: u64, controller: &Controller, item: &str, given: &str, expect: Expect) {
-    expect.assert_eq(&plan(seconds, controller, item, given, None));
+    expect.assert_eq(&plan(seconds, controller, item, given, Failures::default()));
 }
 
-/// The same, when the last plan failed.
+/// The same, when a write of the last plan was forbidden.
 #[track_caller]
-pub(crate) fn check_failed(controller: &Controller, item: &str, given: &str, message: &str, expect: Expect) {
-    let failure = Failure { reason: "Forbidden".to_owned(), message: message.to_owned() };
-    expect.assert_eq(&plan(0, controller, item, given, Some(failure)));
+pub(crate) fn check_failed(
+    controller: &Controller,
+    item: &str,
+    given: &str,
+    (verb, resource, message): (Verb, Resource, &str),
+    expect: Expect,
+) {
+    let mut failures = Failures::default();
+    failures.add(Some((verb, resource)), Failure { reason: "Forbidden".to_owned(), message: message.to_owned() });
+    expect.assert_eq(&plan(0, controller, item, given, failures));
 }
 
 /// The plan, apart from its timer, has one line for each of `lines`, with all the parts that `…` separates.
 #[track_caller]
 pub(crate) fn check_lines(controller: &Controller, item: &str, given: &[String], lines: &[&str]) {
-    let plan = plan(0, controller, item, &given.join("\n---\n"), None);
+    let plan = plan(0, controller, item, &given.join("\n---\n"), Failures::default());
     let actual: Vec<&str> = plan.lines().filter(|line| !line.starts_with("wake after")).collect();
     let matches = actual.iter().zip(lines).all(|(line, parts)| parts.split('…').all(|part| line.contains(part)));
     assert!(matches && actual.len() == lines.len(), "expected {lines:#?}, planned:\n{plan}");
@@ -50,39 +57,33 @@ pub(crate) fn check_lines(controller: &Controller, item: &str, given: &[String],
 
 /// What a controller plans for an item, given what the caches have seen.
 pub(crate) fn plan_for(caches: &Caches, controller: &Controller, item: &str) -> Plan {
-    reconcile(0, controller, item, caches, None)
+    reconcile(0, controller, item, caches, Failures::default())
 }
 
 /// The same, when nothing changed for some seconds.
 pub(crate) fn plan_after(seconds: u64, caches: &Caches, controller: &Controller, item: &str) -> Plan {
-    reconcile(seconds, controller, item, caches, None)
+    reconcile(seconds, controller, item, caches, Failures::default())
 }
 
 /// The same, for a leader that has been watching since then.
 pub(crate) fn plan_since(caches: &Caches, controller: &Controller, item: &str, since: Instant) -> Plan {
-    reconcile_between((since, Instant::now()), controller, item, caches, None)
+    reconcile_between((since, Instant::now()), controller, item, caches, Failures::default())
 }
 
 /// What a leader plans this long after the given objects arrived, all during its term. The clock must be paused.
 pub(crate) fn plan_soon_after(elapsed: Duration, controller: &Controller, item: &str, given: &str) -> String {
     let times = (Instant::now() - Duration::from_secs(1), Instant::now() + elapsed);
-    reconcile_between(times, controller, item, &caches(given), None).to_string()
+    reconcile_between(times, controller, item, &caches(given), Failures::default()).to_string()
 }
 
-fn plan(seconds: u64, controller: &Controller, item: &str, given: &str, last_failure: Option<Failure>) -> String {
-    reconcile(seconds, controller, item, &caches(given), last_failure).to_string()
+fn plan(seconds: u64, controller: &Controller, item: &str, given: &str, last_failures: Failures) -> String {
+    reconcile(seconds, controller, item, &caches(given), last_failures).to_string()
 }
 
-fn reconcile(
-    seconds: u64,
-    controller: &Controller,
-    item: &str,
-    caches: &Caches,
-    last_failure: Option<Failure>,
-) -> Plan {
+fn reconcile(seconds: u64, controller: &Controller, item: &str, caches: &Caches, last_failures: Failures) -> Plan {
     // In the future of the objects' arrival, so that times come out whole.
     let begin = Instant::now();
-    reconcile_between((begin, begin + Duration::from_secs(seconds)), controller, item, caches, last_failure)
+    reconcile_between((begin, begin + Duration::from_secs(seconds)), controller, item, caches, last_failures)
 }
 
 fn reconcile_between(
@@ -90,7 +91,7 @@ fn reconcile_between(
     controller: &Controller,
     item: &str,
     caches: &Caches,
-    last_failure: Option<Failure>,
+    last_failures: Failures,
 ) -> Plan {
     let mut caches = caches.clone();
     configure(&mut caches, |options| {
@@ -105,7 +106,7 @@ fn reconcile_between(
         instant,
         watching_since,
         seed: 7,
-        last_failure,
+        last_failures,
     };
     (controller.reconcile)(&context, &parse_item(item)).unwrap_or_default()
 }

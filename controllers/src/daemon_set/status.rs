@@ -16,7 +16,7 @@ pub(super) fn report(plan: &mut Plan, facts: &Facts<'_>) {
     let after = counts(plan, facts, &before);
     let Some(patch) = between(&before, &after) else { return };
     let key = owner(facts.daemon_set).key();
-    plan.always(Action::patch_status(DAEMON_SETS, key, json!({"status": patch})));
+    plan.independent(Action::patch_status(DAEMON_SETS, key, json!({"status": patch})));
 }
 
 /// The oldest pod of a node speaks for it.

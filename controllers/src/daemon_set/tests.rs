@@ -161,7 +161,7 @@ fn a_pod_is_tied_to_its_node_and_lives_with_its_troubles() {
     let given = given.replace("spec: {containers", "spec: {hostNetwork: true, containers");
     let caches = testing::caches(&given);
     let plan = testing::plan_for(&caches, &CONTROLLER, "daemonsets a/log");
-    let created = plan.steps.into_iter().flat_map(|step| step.requests).find_map(|request| match request.action {
+    let created = plan.into_requests().find_map(|request| match request.action {
         Action::Create { body, .. } => Some(body),
         _ => None,
     });

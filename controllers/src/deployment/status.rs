@@ -61,7 +61,7 @@ pub(super) fn report(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>, rollout:
     after.conditions = (!conditions.all.is_empty()).then_some(conditions.all);
     if let Some(patch) = between(&before, &after) {
         let key = key(&view.deployment.metadata);
-        plan.always(Action::patch_status(DEPLOYMENTS, key, json!({"status": patch})));
+        plan.independent(Action::patch_status(DEPLOYMENTS, key, json!({"status": patch})));
     }
 }
 

@@ -198,7 +198,7 @@ subsets:
 
     /// The slices that the controller creates, after its cache has seen them.
     fn mirrored(caches: &Caches) -> Vec<Value> {
-        let requests = plan_for(caches, &CONTROLLER, "endpoints a/db").steps.into_iter().flat_map(|step| step.requests);
+        let requests = plan_for(caches, &CONTROLLER, "endpoints a/db").into_requests();
         let created = requests.map(|request| match request.action {
             Action::Create { body, .. } => body,
             other => panic!("{other}"),

@@ -1,6 +1,18 @@
 //! The result of a reconcile: all writes with their names, numbers and reasons. The runtime only executes it.
 //!
-//! Tests compare its text form.
+//! A plan says which writes depend on which, so that a refused write stops only those:
+//!
+//! | to say | write |
+//! |---|---|
+//! | B needs A | `plan.request(a); plan.request(b)` |
+//! | A and B need the steps before, but not each other; what follows needs both | `plan.together([a, b])` |
+//! | A needs the steps before, and nothing needs A | `plan.branch(a)` |
+//! | A needs nothing, and nothing needs A | `plan.independent(a)` |
+//!
+//! A and B may be whole plans. A status that tells of a write needs that write. Any other status is independent, and reports only
+//! what the caches and the last plan's [failures](super::Failures) show.
+//!
+//! Tests compare a plan's text form.
 
 use std::time::Duration;
 
@@ -11,6 +23,7 @@ use client::{Key, Resource};
 use k8s_openapi::api::core::v1::ObjectReference;
 use serde_json::Value;
 
+use super::Verb;
 use crate::meta::{self, Object, at_revision};
 
 mod burst;
@@ -25,7 +38,7 @@ pub use deletion::{DeletePrecondition, Deletion, Observed, Propagation};
 /// A decision. The default is: nothing to do.
 #[derive(Debug, Default)]
 pub struct Plan {
-    /// In this order; a step that fails ends the plan, except for steps that run [`Step::always`].
+    /// They run in this order.
     pub steps: Vec<Step>,
     /// The Events to record, whatever the steps do.
     pub events: Vec<Event>,
@@ -33,18 +46,36 @@ pub struct Plan {
     pub wake_after: Option<Duration>,
 }
 
-/// Requests that do not depend on each other.
+/// A part of a plan.
 #[derive(Debug)]
 pub struct Step {
-    /// The requests.
-    pub requests: Vec<PlannedRequest>,
-    /// How many at a time.
-    pub concurrency: Concurrency,
-    /// Run although an earlier step failed: a status says what is, not what was wished.
-    pub always: bool,
+    /// What it does.
+    pub work: Work,
+    /// How it is tied to the other steps of its list.
+    pub dependence: Dependence,
 }
 
-/// How many requests of a step run at a time.
+/// How a step is tied to the other steps of its list. A list has succeeded if its links have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dependence {
+    /// It needs the links before it, and the links and branches after it need it.
+    Link,
+    /// It needs the links before it, and nothing needs it.
+    Branch,
+    /// It runs in any case, and nothing needs it.
+    Independent,
+}
+
+/// What a step does.
+#[derive(Debug)]
+pub enum Work {
+    /// One request.
+    Request(Box<PlannedRequest>),
+    /// Lists of steps that do not depend on each other. The step has succeeded if all of them have.
+    Parts(Vec<Vec<Step>>, Concurrency),
+}
+
+/// How many parts of a step run at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Concurrency {
     /// As many as the runtime allows.
@@ -107,11 +138,24 @@ pub enum Action {
         /// The namespace's UID.
         uid: String,
     },
-    /// Look at the store itself, where a stale cache must not decide. A precondition that does not hold ends the plan.
+    /// Look at the store itself, where a stale cache must not decide. A precondition that does not hold fails as a write does.
     Confirm(Precondition),
 }
 
 impl Action {
+    /// What it does, and to which resource. A precondition is no write, and has neither.
+    pub(crate) fn write(&self) -> Option<(Verb, &Resource)> {
+        match self {
+            Self::Create { resource, .. } => Some((Verb::Create, resource)),
+            Self::Patch { resource, subresource: "status", .. } => Some((Verb::UpdateStatus, resource)),
+            Self::Patch { resource, .. } | Self::Put { resource, .. } => Some((Verb::Update, resource)),
+            Self::Delete(Deletion { resource, .. }) | Self::DeleteAll { resource, .. } => {
+                Some((Verb::Delete, resource))
+            }
+            Self::Confirm(_) => None,
+        }
+    }
+
     /// Creates an object.
     pub(crate) fn create<T: Object>(object: &T) -> Self {
         Self::Create { resource: T::resource(), body: merge_diff::json(object) }
@@ -150,7 +194,7 @@ impl Action {
     }
 }
 
-/// What the store must hold now for the rest of the plan to run.
+/// What the store must hold now for the steps that need it to run.
 #[derive(Debug)]
 pub enum Precondition {
     /// A namespace has no object of a resource.
@@ -206,10 +250,10 @@ pub enum Precondition {
 }
 
 impl Plan {
-    /// A plan of one step, whose requests run at the same time.
-    pub(crate) fn of(requests: impl IntoIterator<Item = impl Into<PlannedRequest>>) -> Self {
+    /// A plan of one step, whose parts run at the same time.
+    pub(crate) fn of(parts: impl IntoIterator<Item = impl Into<Self>>) -> Self {
         let mut plan = Self::default();
-        plan.together(requests);
+        plan.together(parts);
         plan
     }
 
@@ -218,30 +262,54 @@ impl Plan {
         Self { wake_after: Some(duration), ..Self::default() }
     }
 
-    /// Adds a step of one request.
+    /// Adds a request that needs the steps before it.
     pub(crate) fn request(&mut self, request: impl Into<PlannedRequest>) {
-        self.steps.push(Step { requests: vec![request.into()], concurrency: Concurrency::Together, always: false });
+        let work = Work::Request(Box::new(request.into()));
+        self.steps.push(Step { work, dependence: Dependence::Link });
     }
 
-    /// Adds a step whose requests run at the same time; nothing when there are none.
-    pub(crate) fn together(&mut self, requests: impl IntoIterator<Item = impl Into<PlannedRequest>>) {
-        self.step(Concurrency::Together, requests.into_iter().map(Into::into).collect());
+    /// Adds requests or plans that need the steps before them, but not each other. They run at the same time.
+    pub(crate) fn together(&mut self, parts: impl IntoIterator<Item = impl Into<Self>>) {
+        self.add(Dependence::Link, Concurrency::Together, parts);
     }
 
-    /// Adds a step that runs by [`Concurrency::SlowStart`]; nothing when there are no requests.
-    pub(crate) fn slow_start(&mut self, requests: impl IntoIterator<Item = PlannedRequest>) {
-        self.step(Concurrency::SlowStart, requests.into_iter().collect());
+    /// The same, but they run by [`Concurrency::SlowStart`].
+    pub(crate) fn slow_start(&mut self, parts: impl IntoIterator<Item = impl Into<Self>>) {
+        self.add(Dependence::Link, Concurrency::SlowStart, parts);
     }
 
-    fn step(&mut self, concurrency: Concurrency, requests: Vec<PlannedRequest>) {
-        if !requests.is_empty() {
-            self.steps.push(Step { requests, concurrency, always: false });
+    /// Adds a request or a plan that needs the steps before it, and whose failure stops no step after it.
+    pub(crate) fn branch(&mut self, part: impl Into<Self>) {
+        self.add(Dependence::Branch, Concurrency::Together, [part]);
+    }
+
+    /// Adds a request or a plan that runs even if the steps before it fail, and whose failure stops no step after it.
+    pub(crate) fn independent(&mut self, part: impl Into<Self>) {
+        self.add(Dependence::Independent, Concurrency::Together, [part]);
+    }
+
+    /// Takes over the parts' Events and times to wake. Adds no step if they have no request.
+    fn add(
+        &mut self,
+        dependence: Dependence,
+        concurrency: Concurrency,
+        parts: impl IntoIterator<Item = impl Into<Self>>,
+    ) {
+        let mut lists = Vec::new();
+        for part in parts {
+            let Self { steps, events, wake_after } = part.into();
+            self.events.extend(events);
+            if let Some(after) = wake_after {
+                self.wake(after);
+            }
+            if !steps.is_empty() {
+                lists.push(steps);
+            }
         }
-    }
 
-    /// Adds a step that runs even when the steps before failed.
-    pub(crate) fn always(&mut self, action: Action) {
-        self.steps.push(Step { requests: vec![action.into()], concurrency: Concurrency::Together, always: true });
+        if !lists.is_empty() {
+            self.steps.push(Step { work: Work::Parts(lists, concurrency), dependence });
+        }
     }
 
     /// Records a warning Event, whatever the steps do.
@@ -252,6 +320,14 @@ impl Plan {
     /// Wakes at the earlier of two times.
     pub(crate) fn wake(&mut self, after: Duration) {
         self.wake_after = Some(self.wake_after.map_or(after, |before| before.min(after)));
+    }
+}
+
+impl<T: Into<PlannedRequest>> From<T> for Plan {
+    fn from(request: T) -> Self {
+        let mut plan = Self::default();
+        plan.request(request);
+        plan
     }
 }
 

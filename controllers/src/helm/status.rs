@@ -145,7 +145,7 @@ pub(super) fn report(plan: &mut Plan, chart: &Chart, parts: &Parts<'_>, state: &
     let job_name = has_job.then_some(&*job.name);
     if is_outdated || ChartStatus::of(&chart.status).job_name() != job_name || !conditions.iter().all(says_the_same) {
         let patch = json!({"status": {"jobName": job_name, "conditions": conditions}});
-        plan.always(Action::patch_status(CHARTS, chart.key(), patch));
+        plan.independent(Action::patch_status(CHARTS, chart.key(), patch));
     }
 }
 

@@ -33,7 +33,7 @@ fn ingress(metadata: &str, spec: &str, status: &str) -> String {
 
 /// The caches see what the plan creates, and the annotations that it sets.
 fn carry_out(caches: &Caches, plan: Plan) {
-    for request in plan.steps.into_iter().flat_map(|step| step.requests) {
+    for request in plan.into_requests() {
         match request.action {
             Action::Create { body, .. } => see(caches, body),
             Action::Patch { resource, key, patch, .. } => {
@@ -140,7 +140,7 @@ fn a_warning_is_reported_once_and_a_users_object_is_never_overwritten() {
 fn an_unused_proxy_is_removed_after_a_pause_and_a_disabled_one_at_once() {
     let mut used = caches(&(own_class(DEFAULT) + &ingress("", "", "")));
     let created = plan_for(&used, &CONTROLLER, TABLE);
-    let bodies = created.steps.iter().flat_map(|step| &step.requests).map(|request| match &request.action {
+    let bodies = created.requests().map(|request| match &request.action {
         Action::Create { body, .. } => format!("{body}\n---\n"),
         other => panic!("{other}"),
     });
@@ -170,7 +170,7 @@ fn an_unused_proxy_stays_if_somebody_has_edited_it() {
     let created = plan_for(&caches(&(own_class(DEFAULT) + &ingress("", "", ""))), &CONTROLLER, TABLE);
     let unused_with = |kind: &str, pointer: &str, value: Value| {
         let mut objects = own_class(DEFAULT);
-        for request in created.steps.iter().flat_map(|step| &step.requests) {
+        for request in created.requests() {
             let Action::Create { body, .. } = &request.action else { continue };
             let mut body = body.clone();
             body["metadata"]["managedFields"] = json!([]);

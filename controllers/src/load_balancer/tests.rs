@@ -52,7 +52,7 @@ impl Cluster {
         let mut service = self.stored(name);
         service["metadata"]["annotations"] = annotations;
         self.store(service);
-        let requests = plan_for(&self.0, &CONTROLLER, "services all").steps.into_iter().flat_map(|step| step.requests);
+        let requests = plan_for(&self.0, &CONTROLLER, "services all").into_requests();
         requests
             .filter_map(|request| request.on_success)
             .map(|it| format!("{:?} {}: {}", it.severity, it.reason, it.message))
@@ -73,7 +73,7 @@ impl Cluster {
                 let message = status::condition(&service).map_or("", |condition| &condition.message);
                 return format!("{:?} {}: {message}", status::addresses(&service), status::reason(&service));
             }
-            for request in plan.steps.into_iter().flat_map(|step| step.requests) {
+            for request in plan.into_requests() {
                 let Action::Patch { key, patch, .. } = request.action else { panic!("only statuses are written") };
                 let mut service = self.stored(&key.name);
                 service["status"] = patch["status"].clone();

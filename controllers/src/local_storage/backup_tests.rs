@@ -27,7 +27,7 @@ pub(super) fn merge(target: &mut Value, patch: &Value) {
 /// Carries out the plan for an item, and returns it as text.
 pub(super) fn step(caches: &Caches, item: &str) -> String {
     let plan = plan_after(1, caches, &CONTROLLER, item);
-    for request in plan.steps.iter().flat_map(|step| &step.requests) {
+    for request in plan.requests() {
         match &request.action {
             Action::Create { body, .. } => {
                 let mut body = body.clone();
@@ -145,7 +145,7 @@ fn a_later_schedule_is_told_once_how_to_shorten_its_pause() {
     let caches = backed_up();
     let mut events = Vec::new();
     for _ in 0..4 {
-        let requests = plan_after(1, &caches, &CONTROLLER, CLAIM).steps.into_iter().flat_map(|step| step.requests);
+        let requests = plan_after(1, &caches, &CONTROLLER, CLAIM).into_requests();
         events.extend(requests.filter_map(|request| Some(request.on_success?.message)));
         step(&caches, CLAIM);
     }

@@ -139,8 +139,7 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Plan {
         }
         return plan;
     }
-    let refusal =
-        context.last_failure.as_ref().filter(|it| ["Forbidden", "Invalid", "BadRequest"].contains(&&*it.reason));
+    let refusal = context.last_failures.iter().find(|it| ["Forbidden", "Invalid", "BadRequest"].contains(&&*it.reason));
     let may_undo = !matches!(before.step, Some(Step::Exchanging | Step::Undoing));
     let turn = match refusal {
         _ if is_cancelled && may_undo => Err("it was cancelled".to_owned()),
@@ -156,7 +155,7 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Plan {
     if work.is_news(&before) {
         work.status.update_time = Some(Time::in_seconds(now));
         let change = json!({"status": merge_diff::between(&object.status, &Some(work.status))});
-        plan.always(patch(VOLUME_RESTORES, &json, "status", change).action);
+        plan.independent(patch(VOLUME_RESTORES, &json, "status", change).action);
     }
     plan.wake(LOOK_AGAIN);
     plan

@@ -42,7 +42,7 @@ fn claim(name: &str, size: &str) -> Value {
 /// Plans for an item, shows the caches what that creates, and returns the plan as text.
 fn run(caches: &Caches, item: &str) -> String {
     let plan = plan_for(caches, &CONTROLLER, item);
-    for request in plan.steps.iter().flat_map(|step| &step.requests) {
+    for request in plan.requests() {
         if let Action::Create { body, .. } = &request.action {
             see(caches, body.clone());
         }

@@ -161,8 +161,7 @@ fn a_ready_pod_of_a_lost_node_is_ready_no_more() {
 fn the_pods_become_unready_in_the_same_plan_as_their_node() {
     let given = node("True", "") + &pod("p", "", "").replace("status: 'False'", "status: 'True'");
     let plan = crate::testing::plan_after(10, &caches(&given), &CONTROLLER, "nodes n1");
-    let requests =
-        Vec::from_iter(plan.steps.iter().flat_map(|step| &step.requests).map(|request| request.action.to_string()));
+    let requests = Vec::from_iter(plan.requests().map(|request| request.action.to_string()));
     assert!(requests[0].starts_with("patch nodes/status n1") && requests[1].starts_with("patch pods/status a/p"));
 }
 

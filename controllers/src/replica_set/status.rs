@@ -36,7 +36,7 @@ pub(super) fn report(
     }
     let metadata = &view.replica_set.metadata;
     let key = meta::key(metadata);
-    plan.always(Action::patch_status(kind.resource.clone(), key, json!({"status": patch})));
+    plan.independent(Action::patch_status(kind.resource.clone(), key, json!({"status": patch})));
 }
 
 /// A Deployment must not count on pods that were lost, and takes its next step as soon as all are available.

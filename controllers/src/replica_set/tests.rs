@@ -144,7 +144,7 @@ fn a_refusal_is_reported_once() {
         &CONTROLLER,
         "replicasets a/web",
         &given,
-        "exceeded quota",
+        (crate::framework::Verb::Create, PODS, "exceeded quota"),
         expect![[r#"
         create pods a/web-4w4q7 labels={"app":"web"}
           say Normal SuccessfulCreate on web: Created pod: web-4w4q7
@@ -158,7 +158,7 @@ fn a_refusal_is_reported_once() {
         &CONTROLLER,
         "replicasets a/web",
         &given,
-        "exceeded another quota",
+        (crate::framework::Verb::Create, PODS, "exceeded another quota"),
         expect![[r#"
         create pods a/web-4w4q7 labels={"app":"web"}
           say Normal SuccessfulCreate on web: Created pod: web-4w4q7

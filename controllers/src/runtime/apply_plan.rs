@@ -1,6 +1,5 @@
 //! Executes a plan, without making any decision.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use apimachinery::view::meta::v1::ListMeta;
@@ -9,16 +8,20 @@ use apimachinery::{codec::json, percent};
 use client::EventRecorder;
 use client::event_recorder::Event;
 use client::kube_client::retry_after;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt};
 use http::{Method, Request, header};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use parking_lot::Mutex;
 use serde_json::Value;
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::expectations::{Expected, What};
 use super::{Acting, object_path};
-use crate::framework::Failure;
-use crate::framework::plan::{Action, Concurrency, Plan, PlannedRequest, Precondition, Step, key_of};
+use crate::framework::plan::{Action, Concurrency, Dependence, Plan, PlannedRequest, Precondition, Step, Work, key_of};
+use crate::framework::{Failure, Failures};
 
 pub(super) mod delete;
 mod dependents;
@@ -32,9 +35,14 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(70);
 const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json";
 const METADATA_LIST: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
 
+#[derive(Default)]
 pub(super) struct Applied {
     pub(super) expected: Vec<Expected>,
-    pub(super) failure: Option<Failed>,
+    pub(super) failures: Failures,
+    /// The longest wait that a 429 has asked for.
+    pub(super) retry_after: Option<Duration>,
+    /// How many requests got such a 429.
+    throttled: usize,
 }
 
 pub(super) struct Failed {
@@ -59,67 +67,97 @@ pub(super) async fn apply_plan(acting: &Acting, recorder: &EventRecorder, plan: 
     for event in plan.events {
         recorder.record(event);
     }
-    let mut applied = Applied { expected: Vec::new(), failure: None };
-    for mut step in plan.steps {
-        if applied.failure.is_some() && !step.always {
-            continue;
+    let permits = Semaphore::new(CONCURRENT_REQUESTS);
+    let execution = Execution { acting, recorder, permits, applied: Mutex::default() };
+    execution.run_steps(plan.steps).await;
+    execution.applied.into_inner()
+}
+
+/// A plan while it runs. Each method returns whether what it was given has succeeded.
+struct Execution<'a> {
+    acting: &'a Acting,
+    recorder: &'a EventRecorder,
+    /// One for each request in flight, however deeply the parts are nested.
+    permits: Semaphore,
+    applied: Mutex<Applied>,
+}
+
+impl Execution<'_> {
+    fn run_steps(&self, steps: Vec<Step>) -> BoxFuture<'_, bool> {
+        let run = async move {
+            let mut is_intact = true;
+            for Step { work, dependence } in steps {
+                if !is_intact && dependence != Dependence::Independent {
+                    continue;
+                }
+                let has_succeeded = match work {
+                    Work::Request(request) => self.run_request(*request).await,
+                    Work::Parts(parts, Concurrency::Together) => self.run_together(parts).await,
+                    Work::Parts(parts, Concurrency::SlowStart) => self.run_in_growing_batches(parts).await,
+                };
+                if dependence == Dependence::Link {
+                    is_intact = has_succeeded;
+                }
+            }
+            is_intact
+        };
+        run.boxed()
+    }
+
+    /// Begins no further part once the server has asked to slow down.
+    async fn run_together(&self, parts: Vec<Vec<Step>>) -> bool {
+        let count = parts.len();
+        let throttled = self.applied.lock().throttled;
+        let begun = stream::iter(parts).take_while(|_| std::future::ready(self.applied.lock().throttled == throttled));
+        let outcomes = begun.map(|steps| self.run_steps(steps)).buffer_unordered(CONCURRENT_REQUESTS);
+        outcomes.filter(|has_succeeded| std::future::ready(*has_succeeded)).count().await == count
+    }
+
+    async fn run_in_growing_batches(&self, parts: Vec<Vec<Step>>) -> bool {
+        let mut parts = parts.into_iter();
+        let mut size = 1;
+        while parts.len() > 0 {
+            let batch = parts.by_ref().take(size).collect();
+            if !self.run_together(batch).await {
+                return false;
+            }
+            size *= 2;
         }
-        follow_own_writes(&mut step, &applied.expected);
-        if let Err(failure) = run_step(acting, recorder, step, &mut applied.expected).await {
-            applied.failure.get_or_insert(failure);
+        true
+    }
+
+    async fn run_request(&self, mut planned: PlannedRequest) -> bool {
+        let _permit = self.permits.acquire().await;
+        follow_own_writes(&mut planned.action, &self.applied.lock().expected);
+        let write = planned.action.write().map(|(verb, resource)| (verb, resource.clone()));
+        let outcome = send_and_record(self.acting, self.recorder, planned).await;
+
+        let mut applied = self.applied.lock();
+        match outcome {
+            Ok(expected) => {
+                applied.expected.extend(expected);
+                true
+            }
+            Err(Failed { failure, retry_after }) => {
+                applied.failures.add(write, failure);
+                applied.retry_after = applied.retry_after.max(retry_after);
+                applied.throttled += usize::from(retry_after.is_some());
+                false
+            }
         }
     }
-    applied
 }
 
 /// An object that the plan has patched, on the condition that it had not changed, is deleted at the revision of that patch.
-fn follow_own_writes(step: &mut Step, written: &[Expected]) {
-    for planned in &mut step.requests {
-        let Action::Delete(deletion) = &mut planned.action else { continue };
-        let last = written.iter().rfind(|it| it.key == deletion.observed.key && it.resource == deletion.resource);
-        if let Some(Expected { what: What::Revision(revision), .. }) = last {
-            deletion.observed.resource_version = revision.to_string();
-        }
+fn follow_own_writes(action: &mut Action, written: &[Expected]) {
+    let Action::Delete(deletion) = action else { return };
+    let last = written.iter().rfind(|it| it.key == deletion.observed.key && it.resource == deletion.resource);
+    if let Some(Expected { what: What::Revision(revision), .. }) = last {
+        deletion.observed.resource_version = revision.to_string();
     }
 }
 
-async fn run_step(
-    acting: &Acting,
-    recorder: &EventRecorder,
-    step: Step,
-    expected: &mut Vec<Expected>,
-) -> Result<(), Failed> {
-    let mut requests = step.requests.into_iter();
-    let mut batch = match step.concurrency {
-        Concurrency::Together => requests.len(),
-        Concurrency::SlowStart => 1,
-    };
-    while requests.len() > 0 {
-        let now: Vec<PlannedRequest> = requests.by_ref().take(batch.max(1)).collect();
-        let is_throttled = AtomicBool::new(false);
-        let now = stream::iter(now).take_while(|_| std::future::ready(!is_throttled.load(Relaxed)));
-        let mut outcomes =
-            now.map(|planned| run_request(acting, recorder, planned)).buffer_unordered(CONCURRENT_REQUESTS);
-        let mut failure = None;
-        while let Some(outcome) = outcomes.next().await {
-            match outcome {
-                Ok(seen) => expected.extend(seen),
-                Err(_) if is_throttled.load(Relaxed) => {}
-                Err(error) => {
-                    is_throttled.store(error.retry_after.is_some(), Relaxed);
-                    failure = Some(error);
-                }
-            }
-        }
-        if let Some(failure) = failure {
-            return Err(failure);
-        }
-        batch = batch.saturating_mul(2);
-    }
-    Ok(())
-}
-
-async fn run_request(
+async fn send_and_record(
     acting: &Acting,
     recorder: &EventRecorder,
     planned: PlannedRequest,
@@ -303,4 +341,80 @@ async fn execute(client: &kube::Client, request: Request<Vec<u8>>) -> Result<Val
 
 fn timed_out() -> kube::Error {
     kube::Error::Service("the request timed out".into())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+    use std::sync::Arc;
+
+    use client::Key;
+    use kube::client::Body;
+    use serde_json::json;
+
+    use super::*;
+    use crate::framework::Verb;
+    use crate::framework::caches::resources::PODS;
+
+    fn patch(name: char) -> Action {
+        Action::patch(PODS, Key::new("ns", name.to_string()), json!({}))
+    }
+
+    fn chain(names: &str) -> Plan {
+        let mut plan = Plan::default();
+        names.chars().for_each(|name| plan.request(patch(name)));
+        plan
+    }
+
+    fn example() -> Plan {
+        let mut plan = chain("a");
+        plan.branch(chain("bc"));
+        plan.independent(chain("de"));
+        plan.together([chain("fg"), chain("h")]);
+        plan.slow_start([chain("i"), chain("jk"), chain("l"), chain("m")]);
+        plan.independent(patch('n'));
+        plan.request(patch('o'));
+        plan
+    }
+
+    /// The names that a server accepts, which refuses one.
+    async fn apply(plan: Plan, refused: char) -> (String, Applied) {
+        let accepted = Arc::new(Mutex::new(Vec::new()));
+        let log = accepted.clone();
+        let server = tower::service_fn(move |request: Request<Body>| {
+            let name = request.uri().path().chars().last().unwrap();
+            let code = if name == refused { 403 } else { 200 };
+            log.lock().extend((name != refused).then_some(name));
+            let body = Body::from(json!({"code": code, "reason": "Forbidden"}).to_string().into_bytes());
+            std::future::ready(Ok::<_, Infallible>(http::Response::builder().status(code).body(body).unwrap()))
+        });
+
+        let acting = Acting::with_client(kube::Client::new(server, "default"));
+        let applied = apply_plan(&acting, &EventRecorder::new("test", "host").0, plan).await;
+        let mut accepted = accepted.lock().clone();
+        accepted.sort_unstable();
+        (String::from_iter(accepted), applied)
+    }
+
+    #[tokio::test]
+    async fn a_refused_write_stops_only_those_that_need_it() {
+        for (refused, expected) in [
+            ('a', "den"),
+            ('b', "adefghijklmno"),
+            ('d', "abcfghijklmno"),
+            ('f', "abcdehn"),
+            ('i', "abcdefghn"),
+            ('j', "abcdefghiln"),
+            ('n', "abcdefghijklmo"),
+        ] {
+            let (accepted, applied) = apply(example(), refused).await;
+            assert_eq!(accepted, expected, "{refused}");
+            assert!(applied.failures.of(Verb::Update, &PODS).is_some());
+            assert!(applied.failures.of(Verb::Create, &PODS).is_none());
+
+            // The planners' tests rely on this model of the runtime.
+            let modelled = example().despite(&format!("ns/{refused}")).replace("patch pods ns/", "");
+            assert_eq!(modelled.replace(" {}\n", ""), expected);
+        }
+    }
 }

@@ -74,12 +74,12 @@ pub(super) async fn advance(migration: &'static Migration, acting: &Acting, reco
             sleep(RECHECK).await;
         }
 
-        match applied.failure {
+        match applied.failures.iter().next().cloned() {
             None if is_last_round => return true,
-            Some(failed) if !has_progressed => {
+            Some(error) if !has_progressed => {
                 let data = migration.name;
                 let waiting = migration.controllers;
-                tracing::warn!(data, ?waiting, error = %failed.failure, "a migration has failed, and is repeated");
+                tracing::warn!(data, ?waiting, %error, "a migration has failed, and is repeated");
                 return false;
             }
             _ => sleep(RECHECK).await,

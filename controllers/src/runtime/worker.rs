@@ -13,10 +13,10 @@ use tokio::time::Instant;
 use tracing::{Instrument as _, Span};
 
 use super::Acting;
-use super::apply_plan::{Failed, apply_plan};
+use super::apply_plan::{Applied, apply_plan};
 use super::expectations::Expectations;
 use super::metrics::QueueMetrics;
-use crate::framework::{Context, Controller, Failure, Item};
+use crate::framework::{Context, Controller, Failures, Item};
 
 /// A local cache shows a write within a few milliseconds.
 const RECHECK: Duration = Duration::from_millis(10);
@@ -53,7 +53,7 @@ pub(super) struct Runner {
     recorder: EventRecorder,
     expectations: Expectations,
     metrics: QueueMetrics,
-    failures: Mutex<BTreeMap<Item, Failure>>,
+    failures: Mutex<BTreeMap<Item, Failures>>,
     holds: Mutex<BTreeMap<Item, Hold>>,
 }
 
@@ -151,7 +151,7 @@ impl Runner {
             instant: Instant::now(),
             watching_since: *acting.watching_since.lock(),
             seed: acting.env.random(),
-            last_failure: self.failures.lock().get(item).cloned(),
+            last_failures: self.failures.lock().get(item).cloned().unwrap_or_default(),
         };
         let plan = (self.controller.reconcile)(&context, item).unwrap_or_default();
         let took = context.instant.elapsed();
@@ -159,33 +159,41 @@ impl Runner {
         if took > SLOW && !["", "kube-system"].contains(&&*item.key.namespace) {
             self.queue.pause_namespace(item, took.min(REST_MAX));
         }
-        let wake_after = plan.wake_after;
-        let applied = apply_plan(acting, &self.recorder, plan).await;
-        self.expectations.add(item, applied.expected);
-        match applied.failure {
-            None => {
-                self.failures.lock().remove(item);
-                self.queue.forget(item);
-                if let Some(after) = wake_after {
-                    self.queue.add_after(item.clone(), after.min(LOOK_AGAIN));
-                }
-            }
-            Some(Failed { failure, retry_after }) => {
-                self.metrics.retry();
-                let again = self.queue.add_rate_limited(item.clone());
-                match retry_after {
-                    // Nodes and volumes write in many namespaces, and must not all wait for one.
-                    Some(wait) if item.key.namespace.is_empty() => self.hold(item, self.revision(item), wait),
-                    Some(wait) => self.queue.pause_namespace(item, wait),
-                    None if failure.reason == "Forbidden" => {
-                        self.hold(item, self.revision(item), again.min(FORBIDDEN_HOLD))
-                    }
-                    None => {}
-                }
-                tracing::debug!(%failure, ?again, "a plan failed");
-                self.failures.lock().insert(item.clone(), failure);
-            }
+        // A deadline also passes while writes are refused.
+        if let Some(after) = plan.wake_after {
+            self.queue.add_after(item.clone(), after.min(LOOK_AGAIN));
         }
+
+        let Applied { expected, failures, retry_after, .. } = apply_plan(acting, &self.recorder, plan).await;
+        self.expectations.add(item, expected);
+        if !failures.is_empty() {
+            return self.retry(item, failures, retry_after);
+        }
+
+        self.queue.forget(item);
+        // The plan may have reported failures that are over now.
+        if self.failures.lock().remove(item).is_some() {
+            self.queue.add(item.clone());
+        }
+    }
+
+    fn retry(&self, item: &Item, failures: Failures, retry_after: Option<Duration>) {
+        self.metrics.retry();
+        let again = self.queue.add_rate_limited(item.clone());
+        match retry_after {
+            // Nodes and volumes write in many namespaces, and must not all wait for one.
+            Some(wait) if item.key.namespace.is_empty() => self.hold(item, self.revision(item), wait),
+            Some(wait) => self.queue.pause_namespace(item, wait),
+            None if failures.iter().any(|failure| failure.reason == "Forbidden") => {
+                self.hold(item, self.revision(item), again.min(FORBIDDEN_HOLD));
+            }
+            None => {}
+        }
+
+        for failure in failures.iter() {
+            tracing::debug!(%failure, ?again, "a plan failed");
+        }
+        self.failures.lock().insert(item.clone(), failures);
     }
 }
 
@@ -325,6 +333,6 @@ mod tests {
             uses: |pod, _| pod["metadata"].is_object(),
         }));
         let applied = apply_plan(&acting, &EventRecorder::new("test", "host").0, plan).await;
-        assert_eq!(applied.failure.unwrap().failure.message, "a/claim is used by pods user");
+        assert_eq!(applied.failures.iter().next().unwrap().message, "a/claim is used by pods user");
     }
 }

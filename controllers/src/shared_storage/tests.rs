@@ -37,7 +37,7 @@ fn see_node(caches: &Caches, ready: &str, outcome: Option<Value>) {
 /// Returns the plan as text, and shows the caches what it creates, and the tasks that it gives.
 fn run(caches: &Caches) -> String {
     let plan = plan_for(caches, &CONTROLLER, "persistentvolumes pvc-u");
-    for request in plan.steps.iter().flat_map(|step| &step.requests) {
+    for request in plan.requests() {
         match &request.action {
             Action::Create { body, .. } => see(caches, body.clone()),
             Action::Patch { resource, key, patch, .. } if *resource == NODE_STORAGES => {

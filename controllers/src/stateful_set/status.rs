@@ -22,7 +22,7 @@ pub(super) fn report(plan: &mut Plan, set: &Set<'_>) {
     let after = status(set, &before);
     let Some(patch) = between(&before, &after) else { return };
     let (resource, key) = (STATEFUL_SETS, key(set.metadata()));
-    plan.always(Action::patch_status(resource, key, json!({"status": patch})));
+    plan.independent(Action::patch_status(resource, key, json!({"status": patch})));
 }
 
 fn status(set: &Set<'_>, before: &StatefulSetStatus) -> StatefulSetStatus {

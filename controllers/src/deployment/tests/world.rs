@@ -141,13 +141,13 @@ impl World {
             instant: Instant::now(),
             watching_since: Instant::now(),
             seed: u64::try_from(self.revision).unwrap(),
-            last_failure: None,
+            last_failures: crate::framework::Failures::default(),
         };
         (controller.reconcile)(&context, item).unwrap_or_default()
     }
 
     fn apply(&mut self, plan: Plan) {
-        for request in plan.steps.into_iter().flat_map(|step| step.requests) {
+        for request in plan.into_requests() {
             match request.action {
                 Action::Create { resource, body } => self.create(&resource, body),
                 Action::Patch { resource, key, mut patch, .. } => {

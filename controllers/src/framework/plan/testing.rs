@@ -1,4 +1,4 @@
-//! The text form of a plan, which tests compare.
+//! The text form of a plan, which tests compare, and what is left of it when requests are refused.
 
 use std::fmt;
 
@@ -7,16 +7,76 @@ use apimachinery::view::{self, View as _};
 use client::event_recorder::Event;
 use serde_json::Value;
 
-use super::{Action, Deletion, Plan, Precondition, Propagation, key_of};
+use super::{
+    Action, Concurrency, Deletion, Dependence, Plan, PlannedRequest, Precondition, Propagation, Step, Work, key_of,
+};
+
+impl Plan {
+    /// All requests, in an order in which they may be sent.
+    pub(crate) fn requests(&self) -> impl Iterator<Item = &PlannedRequest> {
+        let mut accepted = Vec::new();
+        simulate(&self.steps, &|_| false, &mut accepted);
+        accepted.into_iter()
+    }
+
+    pub(crate) fn into_requests(self) -> impl Iterator<Item = PlannedRequest> {
+        fn flatten(step: Step) -> Vec<PlannedRequest> {
+            match step.work {
+                Work::Request(request) => vec![*request],
+                Work::Parts(parts, _) => parts.into_iter().flatten().flat_map(flatten).collect(),
+            }
+        }
+        self.steps.into_iter().flat_map(flatten)
+    }
+
+    /// The requests that succeed, one a line, if the server refuses those whose text contains `refused`.
+    pub(crate) fn despite(&self, refused: &str) -> String {
+        let is_refused = |action: &Action| action.to_string().contains(refused);
+        assert!(self.requests().any(|request| is_refused(&request.action)), "no {refused} in:\n{self}");
+
+        let mut accepted = Vec::new();
+        simulate(&self.steps, &is_refused, &mut accepted);
+        accepted.iter().map(|request| request.action.to_string() + "\n").collect()
+    }
+}
+
+/// Does what the runtime does with these steps. Returns whether they succeed.
+fn simulate<'a>(
+    steps: &'a [Step],
+    is_refused: &dyn Fn(&Action) -> bool,
+    accepted: &mut Vec<&'a PlannedRequest>,
+) -> bool {
+    let mut is_intact = true;
+    for step in steps {
+        if !is_intact && step.dependence != Dependence::Independent {
+            continue;
+        }
+
+        let mut has_succeeded = true;
+        match &step.work {
+            Work::Request(request) if is_refused(&request.action) => has_succeeded = false,
+            Work::Request(request) => accepted.push(request),
+            Work::Parts(parts, concurrency) => {
+                for (index, part) in parts.iter().enumerate() {
+                    let begins_batch = *concurrency == Concurrency::SlowStart && (index + 1).is_power_of_two();
+                    if begins_batch && !has_succeeded {
+                        break;
+                    }
+                    has_succeeded &= simulate(part, is_refused, accepted);
+                }
+            }
+        }
+        is_intact &= has_succeeded || step.dependence != Dependence::Link;
+    }
+    is_intact
+}
 
 impl fmt::Display for Plan {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for step in &self.steps {
-            for request in &step.requests {
-                writeln!(formatter, "{}", request.action)?;
-                if let Some(event) = &request.on_success {
-                    writeln!(formatter, "  {}", EventText(event))?;
-                }
+        for request in self.requests() {
+            writeln!(formatter, "{}", request.action)?;
+            if let Some(event) = &request.on_success {
+                writeln!(formatter, "  {}", EventText(event))?;
             }
         }
         for event in &self.events {

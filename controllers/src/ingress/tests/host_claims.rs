@@ -61,7 +61,7 @@ impl Cluster {
 
     /// Makes at most so many writes of one plan, and returns their number.
     fn reconcile(&mut self, item: &str, writes: usize) -> usize {
-        let requests = plan_for(&self.caches(), &CONTROLLER, item).steps.into_iter().flat_map(|step| step.requests);
+        let requests = plan_for(&self.caches(), &CONTROLLER, item).into_requests();
         let mut count = 0;
         for request in requests.take(writes) {
             match request.action {

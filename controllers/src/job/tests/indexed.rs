@@ -38,8 +38,7 @@ fn every_index_has_a_pod_that_knows_it() {
 
 /// The pods that a reconcile creates.
 fn pods_created(caches: &crate::framework::caches::Caches) -> Vec<Value> {
-    let requests =
-        testing::plan_for(caches, &super::CONTROLLER, "jobs a/sum").steps.into_iter().flat_map(|step| step.requests);
+    let requests = testing::plan_for(caches, &super::CONTROLLER, "jobs a/sum").into_requests();
     let created = requests.filter_map(|request| match request.action {
         Action::Create { body, .. } => Some(body),
         _ => None,

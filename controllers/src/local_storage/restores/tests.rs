@@ -100,9 +100,7 @@ impl World {
 
     /// One reconcile, and what the rest of the cluster does after it.
     fn step(&mut self) {
-        for request in
-            plan_for(&self.caches, &CONTROLLER, "volumerestores r").steps.into_iter().flat_map(|step| step.requests)
-        {
+        for request in plan_for(&self.caches, &CONTROLLER, "volumerestores r").into_requests() {
             match request.action {
                 Action::Patch { resource, key, patch, .. } => self.change(&resource, &key, &patch),
                 Action::Create { mut body, .. } if body["kind"] == "VolumeBackup" => {

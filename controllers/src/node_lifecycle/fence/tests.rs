@@ -82,7 +82,7 @@ impl Case {
     /// The requests of the plan without their bodies, and when it wakes.
     async fn plan(self) -> (Vec<String>, Option<Duration>) {
         let plan = self.reconcile().await;
-        let requests = plan.steps.iter().flat_map(|step| &step.requests).map(|request| request.action.to_string());
+        let requests = plan.requests().map(|request| request.action.to_string());
         (requests.map(|text| text.split(" {").next().unwrap().to_owned()).collect(), plan.wake_after)
     }
 

@@ -90,7 +90,7 @@ impl Cluster {
             instant: Instant::now(),
             watching_since: self.began,
             seed: 7,
-            last_failure: None,
+            last_failures: crate::framework::Failures::default(),
         };
         (CONTROLLER.reconcile)(&context, &parse_item("nodes n0")).unwrap_or_default().to_string()
     }

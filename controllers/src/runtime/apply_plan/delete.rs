@@ -134,7 +134,7 @@ mod tests {
         let acting = Acting::with_client(kube::Client::new(server, "default"));
         let applied = apply_plan(&acting, &EventRecorder::new("test", "host").0, plan).await;
         let mut lines = requests.lock().clone();
-        lines.extend(applied.failure.map(|failed| failed.failure.reason));
+        lines.extend(applied.failures.iter().map(|failure| failure.reason.clone()));
         lines.join(" ")
     }
 
