@@ -16,7 +16,7 @@ use k8s_openapi::api::apps::v1::ReplicaSet;
 use crate::framework::caches::resources::{PODS, REPLICA_SETS};
 use crate::framework::caches::{Cached, Caches, decode};
 use crate::framework::plan::{Burst, Plan, PlannedRequest};
-use crate::framework::{Context, Controller, Failure, Item, Occurrence, Waker, Watch, controller_of, itself};
+use crate::framework::{Context, Controller, Failures, Item, Occurrence, Verb, Waker, Watch, controller_of, itself};
 use crate::meta::{self, Names};
 use crate::pod_digest::PodDigest;
 use crate::shared::batching::pause_left;
@@ -70,8 +70,19 @@ pub struct View<'a> {
     pub now: Timestamp,
     /// For pod names.
     pub seed: u64,
-    /// Why the last plan failed.
-    pub last_failure: Option<Failure>,
+    /// What failed of the last plan.
+    pub last_failures: &'a Failures,
+}
+
+/// The pods by their relation to the replica set.
+#[derive(Default)]
+struct Pods<'a> {
+    /// Its own that count as replicas.
+    active: Vec<PodView<'a>>,
+    /// How many of its own are being deleted and still run.
+    terminating: usize,
+    /// How many are yet to be adopted or released.
+    changing_owner: usize,
 }
 
 /// A status that is not urgent waits for the `pause`.
@@ -81,45 +92,54 @@ fn reconcile(kind: &Kind, view: &View<'_>, pause: Option<Duration>) -> Plan {
     let Some(selector) = label_selector(&replica_set.spec.selector) else {
         return plan;
     };
-    let (owned, claims) = claim(kind.owner(replica_set), view, &selector);
-    reassign(&mut plan, kind.resource.clone(), &replica_set.metadata, claims);
-    let active: Vec<PodView<'_>> = owned.iter().copied().filter(|pod| pod.digest.is_active()).collect();
-    if replica_set.metadata.deletion_timestamp.is_none() {
-        manage(&mut plan, kind.owner(replica_set), view, &active);
-    }
-    status::report(&mut plan, kind, view, &owned, &active, pause);
+    let pods = claim(&mut plan, kind, view, &selector);
+    let is_deleting = replica_set.metadata.deletion_timestamp.is_some();
+    let verb = if is_deleting { None } else { manage(&mut plan, kind.owner(replica_set), view, &pods) };
+    status::report(&mut plan, kind, view, &pods, verb, pause);
     plan
 }
 
-/// The pods that are its own from now on, and the patches that make them so.
-fn claim<'a>(owner: Owner<'_>, view: &View<'a>, selector: &LabelSelector) -> (Vec<PodView<'a>>, Vec<PlannedRequest>) {
-    let (mut owned, mut claims) = (Vec::new(), Vec::new());
-    for pod in view.pods {
-        match owner.claim(selector, pod.object) {
-            Claim::Owned => owned.push(*pod),
-            Claim::Release => claims.push(owner.release(PODS, pod.object)),
-            Claim::Adopt if pod.digest.is_active() => {
-                claims.push(owner.adopt(PODS, pod.object));
-                owned.push(*pod);
-            }
-            Claim::Adopt | Claim::Foreign => {}
+/// Adopts and releases active pods. Nothing else in the plan relies on that.
+fn claim<'a>(plan: &mut Plan, kind: &Kind, view: &View<'a>, selector: &LabelSelector) -> Pods<'a> {
+    let owner = kind.owner(view.replica_set);
+    let mut pods = Pods::default();
+    let mut patches = Vec::new();
+    for pod in view.pods.iter().filter(|pod| !pod.digest.is_finished()) {
+        match (owner.claim(selector, pod.object), pod.digest.is_active()) {
+            (Claim::Owned, true) => pods.active.push(*pod),
+            (Claim::Owned, false) => pods.terminating += 1,
+            (Claim::Release, true) => patches.push(owner.release(PODS, pod.object)),
+            (Claim::Adopt, true) => patches.push(owner.adopt(PODS, pod.object)),
+            _ => {}
         }
     }
-    (owned, claims)
+    pods.changing_owner = patches.len();
+
+    let mut reassignment = Plan::default();
+    reassign(&mut reassignment, kind.resource.clone(), owner.metadata, patches);
+    plan.independent(reassignment);
+    pods
 }
 
-/// Creates what is missing, deletes what is too much.
-fn manage(plan: &mut Plan, owner: Owner<'_>, view: &View<'_>, active: &[PodView<'_>]) {
+/// Creates what is missing, or deletes what is too much, and returns which.
+///
+/// A pod whose owner is changing is neither replaced nor deleted, so the writes are right whether or not that change succeeds.
+fn manage(plan: &mut Plan, owner: Owner<'_>, view: &View<'_>, pods: &Pods<'_>) -> Option<Verb> {
     let wanted = view.replica_set.spec.replicas.unwrap_or(1);
     let wanted = usize::try_from(wanted).unwrap_or(0);
-    if active.len() < wanted {
-        let missing = (wanted - active.len()).min(BURST);
+    let missing = wanted.saturating_sub(pods.active.len() + pods.changing_owner).min(BURST);
+    let surplus = pods.active.len().saturating_sub(wanted).min(BURST);
+
+    if missing > 0 {
         let mut names = Names::new(view.seed);
         plan.slow_start(Burst::default().take((0..missing).map(|_| create(owner, view.replica_set, &mut names))));
-    } else if active.len() > wanted {
-        let surplus = (active.len() - wanted).min(BURST);
-        let victims = ranking::first_to_go(active, view.related_nodes, view.now, surplus);
+        Some(Verb::Create)
+    } else if surplus > 0 {
+        let victims = ranking::first_to_go(&pods.active, view.related_nodes, view.now, surplus);
         plan.together(victims.iter().map(|pod| owner.delete(pod)));
+        Some(Verb::Delete)
+    } else {
+        None
     }
 }
 
@@ -144,6 +164,8 @@ pub(crate) fn gather(kind: &Kind, context: &Context<'_>, item: &Item) -> Option<
     let uid = replica_set.metadata.uid.as_deref()?;
     let mut entries = caches.of(&PODS).owned_by(uid);
     let pause = pause_left(context, &entry, entries.len());
+    // A pod that names it as an owner, but has no controller, is among the orphans.
+    entries.retain(|pod| meta::controller_uid(&pod.object).is_some());
     entries.extend(caches.orphan_pods(&item.key.namespace));
     let mut pods = views(&entries);
     if kind.name == "ReplicationController" && context.env.has(InjectedBug::IgnorePendingReplicas) {
@@ -161,7 +183,7 @@ pub(crate) fn gather(kind: &Kind, context: &Context<'_>, item: &Item) -> Option<
             related_nodes: &related_nodes,
             now: context.now,
             seed: context.seed,
-            last_failure: context.last_failures.iter().next().cloned(),
+            last_failures: &context.last_failures,
         },
         pause,
     ))

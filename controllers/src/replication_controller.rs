@@ -72,11 +72,10 @@ status: {replicas: 0}";
             "replicationcontrollers a/web",
             &given,
             expect![[r#"
-            confirm replicationcontrollers a/web is alive
-            patch pods a/relabelled {"metadata":{"ownerReferences":[],"resourceVersion":"10","uid":"relabelled"}}
-            patch pods a/orphan {"metadata":{"ownerReferences":[{"apiVersion":"v1","blockOwnerDeletion":true,"controller":true,"kind":"ReplicationController","name":"web","uid":"c1"}],"resourceVersion":"10","uid":"orphan"}}
-            patch replicationcontrollers/status a/web {"status":{"fullyLabeledReplicas":1,"observedGeneration":1,"replicas":1}}
-        "#]],
+                confirm replicationcontrollers a/web is alive
+                patch pods a/relabelled {"metadata":{"ownerReferences":[],"resourceVersion":"10","uid":"relabelled"}}
+                patch pods a/orphan {"metadata":{"ownerReferences":[{"apiVersion":"v1","blockOwnerDeletion":true,"controller":true,"kind":"ReplicationController","name":"web","uid":"c1"}],"resourceVersion":"10","uid":"orphan"}}
+            "#]],
         );
     }
 }

@@ -6,8 +6,9 @@ use k8s_openapi::api::apps::v1::{ReplicaSetCondition, ReplicaSetStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::json;
 
-use super::{Kind, PodView, View, available_in};
-use crate::framework::caches::resources::REPLICA_SETS;
+use super::{Kind, Pods, View, available_in};
+use crate::framework::Verb;
+use crate::framework::caches::resources::{PODS, REPLICA_SETS};
 use crate::framework::plan::merge_diff::between;
 use crate::framework::plan::{Action, Plan};
 use crate::meta::{self, size};
@@ -16,17 +17,21 @@ const FAILURE: &str = "ReplicaFailure";
 /// A change of the spec restarts the pause, so the status may lag only so many generations.
 const GENERATIONS_BEHIND_MAX: i64 = 2;
 
-/// Adds the patch of the status when something differs, and the time at which it will.
+/// Adds the patch of the status when something differs, and the time at which it will. `verb` is what the plan does to pods.
 pub(super) fn report(
     plan: &mut Plan,
     kind: &Kind,
     view: &View<'_>,
-    owned: &[PodView<'_>],
-    active: &[PodView<'_>],
+    pods: &Pods<'_>,
+    verb: Option<Verb>,
     pause: Option<Duration>,
 ) {
     let before = view.replica_set.status.clone().unwrap_or_default();
-    let mut after = status(plan, view, owned, active);
+    let mut after = status(plan, view, pods, verb);
+    if pods.changing_owner > 0 {
+        // The counts are not yet those of this generation.
+        after.observed_generation = before.observed_generation;
+    }
     if kind.resource != REPLICA_SETS {
         after.terminating_replicas = None;
     }
@@ -50,13 +55,13 @@ fn is_urgent(before: &ReplicaSetStatus, after: &ReplicaSetStatus, wanted: i32) -
         || generation(after).saturating_sub(generation(before)) > GENERATIONS_BEHIND_MAX
 }
 
-fn status(plan: &mut Plan, view: &View<'_>, owned: &[PodView<'_>], active: &[PodView<'_>]) -> ReplicaSetStatus {
+fn status(plan: &mut Plan, view: &View<'_>, pods: &Pods<'_>, verb: Option<Verb>) -> ReplicaSetStatus {
     let spec = &view.replica_set.spec;
     let template_labels =
         spec.template.as_ref().and_then(|template| template.metadata.as_ref()?.labels.clone()).unwrap_or_default();
     let min_ready_seconds = spec.min_ready_seconds.unwrap_or_default();
     let (mut ready, mut available, mut fully_labeled) = (0, 0, 0);
-    for pod in active {
+    for pod in &pods.active {
         let labels = |key: &String| pod.object.header().label(key);
         fully_labeled += i32::from(template_labels.iter().all(|(key, value)| labels(key) == Some(value)));
         match available_in(pod.digest, min_ready_seconds, view.now) {
@@ -71,38 +76,40 @@ fn status(plan: &mut Plan, view: &View<'_>, owned: &[PodView<'_>], active: &[Pod
             }
         }
     }
-    let terminating = owned.iter().filter(|pod| pod.digest.deletion.is_some() && !pod.digest.is_finished()).count();
     let count = |number: i32| (number > 0).then_some(number);
     ReplicaSetStatus {
-        replicas: size(active.len()),
+        replicas: size(pods.active.len()),
         fully_labeled_replicas: count(fully_labeled),
         ready_replicas: count(ready),
         available_replicas: count(available),
-        terminating_replicas: Some(size(terminating)),
+        terminating_replicas: Some(size(pods.terminating)),
         observed_generation: view.replica_set.metadata.generation,
-        conditions: conditions(view, active.len()),
+        conditions: conditions(view, verb),
     }
 }
 
-/// The failure to create or delete pods stands until a plan succeeds.
-fn conditions(view: &View<'_>, active: usize) -> Option<Vec<ReplicaSetCondition>> {
-    let before = view.replica_set.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
-    let present = before.iter().find(|condition| condition.type_.as_deref() == Some(FAILURE)).cloned();
-    let mut others: Vec<_> =
-        before.into_iter().filter(|condition| condition.type_.as_deref() != Some(FAILURE)).collect();
-    if let Some(failure) = &view.last_failure {
-        let wanted = view.replica_set.spec.replicas.unwrap_or(1);
-        let reason = if size(active) < wanted { "FailedCreate" } else { "FailedDelete" };
-        let fresh = ReplicaSetCondition {
-            type_: Some(FAILURE.into()),
-            status: Some("True".into()),
-            reason: Some(reason.into()),
-            message: Some(failure.message.clone()),
-            last_transition_time: Some(Time(view.now)),
-        };
-        // Like upstream: the first message of a reason stays, so that a retry writes nothing.
-        let same = |old: &ReplicaSetCondition| old.reason == fresh.reason && old.status == fresh.status;
-        others.push(present.filter(same).unwrap_or(fresh));
+fn conditions(view: &View<'_>, verb: Option<Verb>) -> Option<Vec<ReplicaSetCondition>> {
+    let mut all = view.replica_set.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
+    let present = all.extract_if(.., |condition| condition.type_.as_deref() == Some(FAILURE)).last();
+    all.extend(verb.and_then(|verb| replica_failure(view, verb, present)));
+    (!all.is_empty()).then_some(all)
+}
+
+/// A failure to create or delete pods stands, with its first message, while that remains to be done. So neither a retry nor a new
+/// leader writes anything.
+fn replica_failure(view: &View<'_>, verb: Verb, present: Option<ReplicaSetCondition>) -> Option<ReplicaSetCondition> {
+    let reason = if verb == Verb::Create { "FailedCreate" } else { "FailedDelete" };
+    if present.as_ref().is_some_and(|present| present.reason.as_deref() == Some(reason)) {
+        return present;
     }
-    (!others.is_empty()).then_some(others)
+
+    // The next attempt has other random names.
+    let failure = view.last_failures.of(verb, &PODS).filter(|failure| failure.reason != "AlreadyExists")?;
+    Some(ReplicaSetCondition {
+        type_: Some(FAILURE.into()),
+        status: Some("True".into()),
+        reason: Some(reason.into()),
+        message: Some(failure.message.clone()),
+        last_transition_time: Some(Time(view.now)),
+    })
 }

@@ -3,7 +3,10 @@ use std::time::Duration;
 use expect_test::expect;
 
 use super::CONTROLLER;
-use crate::testing::{check, check_failed, plan_soon_after};
+use crate::framework::Verb;
+use crate::framework::caches::resources::{PODS, REPLICA_SETS};
+use crate::framework::plan::Action;
+use crate::testing::{caches, check, check_failed, check_lines, plan_for, plan_soon_after};
 
 const TEMPLATE: &str = "template: {metadata: {labels: {app: web}}, spec: {containers: [{name: c, image: i}]}}";
 
@@ -112,11 +115,11 @@ fn pods_are_taken_in_and_let_go_by_their_labels() {
         "replicasets a/web",
         &(replica_set(1, "") + &pods),
         expect![[r#"
-        confirm replicasets.apps a/web is alive
-        patch pods a/other {"metadata":{"ownerReferences":[],"resourceVersion":"10","uid":"other"}}
-        patch pods a/orphan {"metadata":{"ownerReferences":[{"apiVersion":"apps/v1","blockOwnerDeletion":true,"controller":true,"kind":"ReplicaSet","name":"web","uid":"r1"}],"resourceVersion":"5","uid":"orphan"}}
-        patch replicasets.apps/status a/web {"status":{"availableReplicas":1,"fullyLabeledReplicas":1,"observedGeneration":1,"readyReplicas":1,"replicas":1,"terminatingReplicas":0}}
-    "#]],
+            confirm replicasets.apps a/web is alive
+            patch pods a/other {"metadata":{"ownerReferences":[],"resourceVersion":"10","uid":"other"}}
+            patch pods a/orphan {"metadata":{"ownerReferences":[{"apiVersion":"apps/v1","blockOwnerDeletion":true,"controller":true,"kind":"ReplicaSet","name":"web","uid":"r1"}],"resourceVersion":"5","uid":"orphan"}}
+            patch replicasets.apps/status a/web {"status":{"terminatingReplicas":0}}
+        "#]],
     );
 }
 
@@ -144,7 +147,7 @@ fn a_refusal_is_reported_once() {
         &CONTROLLER,
         "replicasets a/web",
         &given,
-        (crate::framework::Verb::Create, PODS, "exceeded quota"),
+        (Verb::Create, PODS, "exceeded quota"),
         expect![[r#"
         create pods a/web-4w4q7 labels={"app":"web"}
           say Normal SuccessfulCreate on web: Created pod: web-4w4q7
@@ -158,7 +161,7 @@ fn a_refusal_is_reported_once() {
         &CONTROLLER,
         "replicasets a/web",
         &given,
-        (crate::framework::Verb::Create, PODS, "exceeded another quota"),
+        (Verb::Create, PODS, "exceeded another quota"),
         expect![[r#"
         create pods a/web-4w4q7 labels={"app":"web"}
           say Normal SuccessfulCreate on web: Created pod: web-4w4q7
@@ -201,4 +204,71 @@ async fn the_status_of_a_large_one_is_batched_unless_its_deployment_needs_it() {
         let plan = plan_soon_after(Duration::from_millis(elapsed), &CONTROLLER, "replicasets a/web", &given);
         assert!(plan.starts_with(expected), "{reported} {available} {generation} {elapsed}: {plan}");
     }
+}
+
+#[test]
+fn only_a_failed_creation_or_deletion_of_pods_is_a_replica_failure() {
+    let given = replica_set(1, "replicas: 0, terminatingReplicas: 0, observedGeneration: 1");
+    for (verb, resource) in [(Verb::Update, PODS), (Verb::Delete, PODS), (Verb::UpdateStatus, REPLICA_SETS)] {
+        check_failed(
+            &CONTROLLER,
+            "replicasets a/web",
+            &given,
+            (verb, resource, "no"),
+            expect![[r#"
+                create pods a/web-4w4q7 labels={"app":"web"}
+                  say Normal SuccessfulCreate on web: Created pod: web-4w4q7
+            "#]],
+        );
+    }
+}
+
+#[test]
+fn a_new_leader_keeps_a_replica_failure_until_nothing_is_missing() {
+    let condition = "{type: ReplicaFailure, status: 'True', reason: FailedCreate}";
+    let status = format!("replicas: 0, terminatingReplicas: 0, observedGeneration: 1, conditions: [{condition}]");
+    check_lines(&CONTROLLER, "replicasets a/web", &[replica_set(1, &status)], &["create pods", "SuccessfulCreate"]);
+    check_lines(&CONTROLLER, "replicasets a/web", &[replica_set(0, &status)], &[r#""conditions":null"#]);
+}
+
+#[test]
+fn a_refused_adoption_or_release_holds_only_that_pods_place() {
+    let own = pod("own-1", OWNER, "") + &pod("own-2", OWNER, "");
+    let orphan = pod("stuck", "", "");
+    let relabelled = pod("stuck", OWNER, "").replace("app: web", "app: db");
+    for stuck in [orphan, relabelled] {
+        for (replicas, created, deleted) in [(5, 2, 0), (3, 0, 0), (2, 0, 0), (1, 0, 1)] {
+            let given = replica_set(replicas, "") + &own + &stuck;
+            let accepted = plan_for(&caches(&given), &CONTROLLER, "replicasets a/web").despite("a/stuck");
+            let count = |text| accepted.matches(text).count();
+            assert_eq!((count("create pods"), count("delete pods a/own")), (created, deleted), "{accepted}");
+            assert_eq!((count(r#""replicas":2"#), count("observedGeneration")), (1, 0), "{accepted}");
+        }
+    }
+}
+
+#[test]
+fn finished_pods_and_those_of_other_namespaces_are_left_alone() {
+    let finished = pod("finished", OWNER, "status: {phase: Failed}").replace("app: web", "app: db");
+    let elsewhere = pod("elsewhere", OWNER, "").replace("namespace: a", "namespace: b");
+    let given = replica_set(0, "replicas: 0, terminatingReplicas: 0, observedGeneration: 1") + &finished + &elsewhere;
+    check_lines(&CONTROLLER, "replicasets a/web", &[given], &["nothing to do"]);
+}
+
+#[test]
+fn an_adoption_keeps_other_owners_as_they_are_and_names_no_owner_twice() {
+    let other = r#"{"apiVersion":"v1","kind":"ConfigMap","name":"c","uid":"c"}"#;
+    let owners = format!("ownerReferences: [{other}, {{apiVersion: apps/v1, kind: ReplicaSet, name: web, uid: r1}}]");
+    let given = replica_set(1, "") + &pod("orphan", &owners, "");
+    let plan = plan_for(&caches(&given), &CONTROLLER, "replicasets a/web").to_string();
+    assert!(plan.contains(other) && plan.matches(r#""uid":"r1""#).count() == 1, "{plan}");
+}
+
+#[test]
+fn the_longest_name_gives_a_valid_prefix_for_pods() {
+    let name = "a".repeat(253);
+    let given = replica_set(1, "").replace("name: web", &format!("name: {name}"));
+    let plan = plan_for(&caches(&given), &CONTROLLER, &format!("replicasets a/{name}"));
+    let Action::Create { body, .. } = &plan.requests().next().unwrap().action else { panic!("{plan}") };
+    assert_eq!(body["metadata"]["generateName"], name);
 }

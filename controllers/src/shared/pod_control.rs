@@ -1,5 +1,7 @@
 //! Adopts, releases, creates and deletes pods, with upstream's Events.
 
+use apimachinery::codec::json;
+use apimachinery::names::SUBDOMAIN_MAX;
 use apimachinery::selector::LabelSelector;
 use apimachinery::stored::StoredObject;
 use apimachinery::view::meta::v1::OwnerReference;
@@ -80,13 +82,13 @@ pub(crate) fn reassign(plan: &mut Plan, resource: Resource, owner: &ObjectMeta, 
 
 /// The owners of an object, as they are written.
 pub(crate) fn owner_references(object: &StoredObject) -> Vec<Value> {
-    let owners = object.header().owner_references.iter().map(|owner| {
-        json!({
-            "apiVersion": owner.api_version, "kind": owner.kind, "name": owner.name, "uid": owner.uid,
-            "controller": owner.controller, "blockOwnerDeletion": owner.block_owner_deletion,
-        })
-    });
-    owners.collect()
+    // The header cannot tell a field that is false from one that is not set.
+    let read = || {
+        let [metadata] = json::members(object.json(), ["metadata"]).ok()?;
+        let [owners] = json::members(metadata.as_bytes(), ["ownerReferences"]).ok()?;
+        serde_json::from_str(owners).ok()
+    };
+    read().unwrap_or_default()
 }
 
 /// The object whose pods they are.
@@ -126,6 +128,7 @@ impl Owner<'_> {
         let leaving = self.metadata.deletion_timestamp.is_some();
         let matches = meta::selects(selector, pod.header());
         match meta::controller_uid(pod) {
+            _ if Some(&*pod.header().namespace) != self.metadata.namespace.as_deref() => Claim::Foreign,
             Some(uid) if Some(uid) == self.metadata.uid.as_deref() => match (matches, leaving) {
                 (true, _) => Claim::Owned,
                 (false, false) => Claim::Release,
@@ -138,7 +141,7 @@ impl Owner<'_> {
 
     /// The owners of a pod once it is taken in.
     pub(crate) fn with_us(&self, pod: &StoredObject) -> Vec<Value> {
-        let mut owners = owner_references(pod);
+        let mut owners = self.without_us(pod);
         owners.push(to_json(&meta::controller_reference_as(self.api_version, self.kind, self.metadata)));
         owners
     }
@@ -160,7 +163,10 @@ impl Owner<'_> {
     }
 
     /// A pod of a template.
-    pub(crate) fn pod(&self, template: PodTemplateSpec, base: String, name: String) -> Pod {
+    pub(crate) fn pod(&self, template: PodTemplateSpec, mut base: String, name: String) -> Pod {
+        // An owner with the longest possible name leaves no room for a dash.
+        base.truncate(base.floor_char_boundary(SUBDOMAIN_MAX));
+
         let shape = template.metadata.unwrap_or_default();
         Pod {
             metadata: ObjectMeta {
