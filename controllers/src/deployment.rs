@@ -6,6 +6,7 @@
 //! ReplicaSet the new one.
 
 use apimachinery::env::InjectedBug;
+use apimachinery::selector::LabelSelector;
 use apimachinery::view::{self, View as _};
 use client::Key;
 use client::matching::label_selector;
@@ -13,12 +14,13 @@ use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, ReplicaSet};
 use serde_json::json;
 
+use self::status::Rollout;
 use crate::framework::caches::decode;
 use crate::framework::caches::resources::{DEPLOYMENTS, PODS, REPLICA_SETS};
 use crate::framework::plan::{Action, Plan, PlannedRequest, normal};
-use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, controller_of, itself};
-use crate::meta::{self, key, name};
-use crate::shared::pod_control::{PodView, reassign, views};
+use crate::framework::{Context, Controller, Failures, Item, Occurrence, Waker, Watch, controller_of, itself};
+use crate::meta::{self, name};
+use crate::shared::pod_control::{Claim, Owner, PodView, reassign, views};
 
 mod annotations;
 mod budget;
@@ -40,113 +42,92 @@ pub static CONTROLLER: Controller = Controller {
 };
 
 /// All that is looked at.
-pub struct View<'a> {
-    /// The object.
-    pub deployment: &'a Deployment,
-    /// Every replica set of the namespace that is its own, might become so, or has a name that it might choose.
-    pub replica_sets: &'a [ReplicaSet],
+struct View<'a> {
+    deployment: &'a Deployment,
+    selector: &'a LabelSelector,
+    /// The replica sets that are its own.
+    replica_sets: &'a [ReplicaSet],
+    /// The names of all replica sets of the namespace.
+    taken_names: &'a [&'a str],
     /// The pods of its replica sets; only a Recreate looks at them.
-    pub pods: &'a [PodView<'a>],
-    /// The time of day.
-    pub now: Timestamp,
+    pods: &'a [PodView<'a>],
+    now: Timestamp,
+    last_failures: &'a Failures,
 }
 
 /// The replica sets by their role.
 struct Sets<'a> {
-    /// The one with the template of the deployment.
+    /// The one for the template of the deployment.
     new: Option<&'a ReplicaSet>,
     /// All others, oldest first.
     old: Vec<&'a ReplicaSet>,
+    /// See [`new_replica_set::exhausted_names`]. Empty if a replica set has the template.
+    exhausted_names: Vec<String>,
 }
 
-/// Decides.
-pub fn reconcile(view: &View<'_>) -> Plan {
+fn reconcile(view: &View<'_>, adoptions: Vec<PlannedRequest>) -> Plan {
     let mut plan = Plan::default();
-    let spec = &view.deployment.spec;
-    let Some(selector) = label_selector(&spec.selector).filter(|selector| !selector.is_everything()) else {
-        return plan;
+    let sets = Sets::new(view);
+
+    let rollout = if adoptions.is_empty() {
+        advance(&mut plan, view, &sets)
+    } else {
+        // Every size depends on which replica sets there are, and an orphan may be the new one.
+        reassign(&mut plan, DEPLOYMENTS, &view.deployment.metadata, adoptions);
+        Rollout::Adopts
     };
-    let (owned, claims) = claim(view, &selector);
-    if !claims.is_empty() {
-        reassign(&mut plan, DEPLOYMENTS, &view.deployment.metadata, claims);
-        return plan;
+    status::report(&mut plan, view, &sets, &rollout);
+
+    if !plan.steps.is_empty() {
+        plan.events.extend(new_replica_set::mutation_warning(view, &sets));
     }
-    let sets = Sets::new(spec, owned);
-    if view.deployment.metadata.deletion_timestamp.is_some() {
-        status::report(&mut plan, view, &sets, status::Rollout::Still, None);
-        return plan;
-    }
-    let paused = spec.paused == Some(true);
-    if paused || scaling::is_wanted(spec, &sets) {
-        let found = if paused { Some(new_replica_set::sync(&mut plan, view, &sets)) } else { None };
-        if !matches!(found, Some(new_replica_set::Sync::Changed)) {
-            scaling::scale(&mut plan, view, &sets);
-        }
-        if paused {
-            history::clean_up(&mut plan, view, &sets);
-        }
-        status::report(&mut plan, view, &sets, status::Rollout::Still, None);
-        return plan;
-    }
-    let strategy = spec.strategy.as_ref().and_then(|strategy| strategy.type_.as_deref());
-    let reason = match strategy {
-        Some("Recreate") => recreate::advance(&mut plan, view, &sets),
-        _ => rolling::advance(&mut plan, view, &sets),
-    };
-    if plan.steps.is_empty() && status::is_complete(view, &sets) {
-        history::clean_up(&mut plan, view, &sets);
-    }
-    status::report(&mut plan, view, &sets, status::Rollout::Moves, reason);
     plan
 }
 
-/// The replica sets that are its own, and the patches that make or unmake them so.
-fn claim<'a>(
-    view: &View<'a>,
-    selector: &apimachinery::selector::LabelSelector,
-) -> (Vec<&'a ReplicaSet>, Vec<PlannedRequest>) {
-    let metadata = &view.deployment.metadata;
-    let leaving = metadata.deletion_timestamp.is_some();
-    let (mut owned, mut claims) = (Vec::new(), Vec::new());
-    for replica_set in view.replica_sets {
-        let labels = replica_set.metadata.labels.clone().unwrap_or_default();
-        let matches = meta::selects_labels(selector, &labels);
-        let owners = replica_set.metadata.owner_references.clone().unwrap_or_default();
-        let controller = owners.iter().find(|owner| owner.controller == Some(true));
-        match controller {
-            Some(owner) if Some(&owner.uid) == metadata.uid.as_ref() => {
-                if matches {
-                    owned.push(replica_set);
-                } else if !leaving {
-                    let rest = owners.iter().filter(|other| other.uid != owner.uid).cloned().collect();
-                    claims.push(own(replica_set, rest));
-                }
-            }
-            None if matches && !leaving && replica_set.metadata.deletion_timestamp.is_none() => {
-                let mut all = owners.clone();
-                all.push(meta::controller_reference(view.deployment));
-                claims.push(own(replica_set, all));
-            }
-            _ => {}
-        }
+/// Plans the next step.
+fn advance(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>) -> Rollout {
+    let spec = &view.deployment.spec;
+    if view.deployment.metadata.deletion_timestamp.is_some() {
+        return Rollout::Still;
     }
-    (owned, claims)
-}
+    if scaling::is_wanted(spec, sets) {
+        scaling::scale(plan, view, sets);
+        return Rollout::Still;
+    }
 
-fn own(
-    replica_set: &ReplicaSet,
-    owners: Vec<k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference>,
-) -> PlannedRequest {
-    Action::update(replica_set, json!({"metadata": {"ownerReferences": owners}})).into()
+    let is_paused = spec.paused == Some(true);
+    let rollout = if let Some(update) = new_replica_set::update(view, sets) {
+        plan.request(update);
+        if is_paused { Rollout::Still } else { Rollout::Moves }
+    } else if is_paused {
+        scaling::scale(plan, view, sets);
+        Rollout::Still
+    } else if let Some(obstacle) = new_replica_set::obstacle(view, sets) {
+        plan.warn(&meta::reference(view.deployment), status::CREATE_ERROR, &obstacle);
+        Rollout::CannotCreate(obstacle)
+    } else if is_recreate(spec) {
+        recreate::advance(plan, view, sets)
+    } else {
+        rolling::advance(plan, view, sets)
+    };
+
+    // A step may be scaling up a replica set that still looks empty.
+    if plan.steps.is_empty() && (is_paused || status::is_complete(view, sets)) {
+        history::clean_up(plan, view, sets);
+    }
+    rollout
 }
 
 impl<'a> Sets<'a> {
-    fn new(spec: &DeploymentSpec, mut owned: Vec<&'a ReplicaSet>) -> Self {
-        owned.sort_by_key(|replica_set| by_creation(replica_set));
-        let new = owned.iter().copied().find(|replica_set| new_replica_set::has_template(replica_set, spec));
-        let is_new = |replica_set: &ReplicaSet| new.is_some_and(|new| new.metadata.uid == replica_set.metadata.uid);
-        owned.retain(|replica_set| !is_new(replica_set));
-        Self { new, old: owned }
+    fn new(view: &View<'a>) -> Self {
+        let mut old = Vec::from_iter(view.replica_sets);
+        old.sort_by_key(|replica_set| by_creation(replica_set));
+
+        let matching = old.iter().position(|set| new_replica_set::has_template(set, &view.deployment.spec));
+        let exhausted_names = if matching.is_some() { Vec::new() } else { new_replica_set::exhausted_names(view) };
+        let last_attempt = exhausted_names.last().and_then(|last| old.iter().position(|set| name(*set) == last));
+        let new = matching.or(last_attempt).map(|index| old.remove(index));
+        Self { new, old, exhausted_names }
     }
 
     fn all(&self) -> impl Iterator<Item = &'a ReplicaSet> {
@@ -185,6 +166,10 @@ fn wanted(spec: &DeploymentSpec) -> i32 {
     spec.replicas.unwrap_or(1)
 }
 
+fn is_recreate(spec: &DeploymentSpec) -> bool {
+    spec.strategy.as_ref().and_then(|strategy| strategy.type_.as_deref()) == Some("Recreate")
+}
+
 /// Scales a replica set and notes what it was scaled for. Nothing when all is so already.
 fn scale_to(view: &View<'_>, spec: &DeploymentSpec, replica_set: &ReplicaSet, size: i32) -> Option<PlannedRequest> {
     let mut patch = json!({});
@@ -212,19 +197,23 @@ fn scale_to(view: &View<'_>, spec: &DeploymentSpec, replica_set: &ReplicaSet, si
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let caches = context.caches;
     let deployment: Deployment = caches.typed(&item.key)?;
-    let uid = deployment.metadata.uid.as_deref()?;
-    let prefix = format!("{}-", item.key.name);
+    let selector = label_selector(&deployment.spec.selector).filter(|selector| !selector.is_everything())?;
+    let owner = Owner { api_version: "apps/v1", kind: "Deployment", metadata: &deployment.metadata };
+    let entries = caches.of(&REPLICA_SETS).in_namespace(&item.key.namespace);
+
     let mut replica_sets = Vec::new();
     let mut pods = Vec::new();
-    for entry in caches.of(&REPLICA_SETS).in_namespace(&item.key.namespace) {
-        let header = entry.object.header();
-        let controller = meta::controller_uid(&entry.object);
-        let ours = controller == Some(uid);
-        if ours || controller.is_none() || header.name.starts_with(&prefix) {
-            replica_sets.extend(decode::<ReplicaSet>(&entry));
-        }
-        if ours {
-            pods.extend(caches.of(&PODS).owned_by(&header.uid));
+    let mut adoptions = Vec::new();
+    let mut releases = Vec::new();
+    for entry in &entries {
+        match owner.claim(&selector, &entry.object) {
+            Claim::Owned => {
+                replica_sets.extend(decode::<ReplicaSet>(entry));
+                pods.extend(caches.of(&PODS).owned_by(&entry.object.header().uid));
+            }
+            Claim::Adopt => adoptions.push(owner.adopt(REPLICA_SETS, &entry.object)),
+            Claim::Release => releases.push(owner.release(REPLICA_SETS, &entry.object)),
+            Claim::Foreign => {}
         }
     }
     if context.env.has(InjectedBug::BelieveInPods) {
@@ -233,8 +222,19 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
             set.status.get_or_insert_default().available_replicas = asked;
         }
     }
-    let pods = views(&pods);
-    Some(reconcile(&View { deployment: &deployment, replica_sets: &replica_sets, pods: &pods, now: context.now }))
+
+    let view = View {
+        deployment: &deployment,
+        selector: &selector,
+        replica_sets: &replica_sets,
+        taken_names: &Vec::from_iter(entries.iter().map(|entry| &*entry.object.header().name)),
+        pods: &views(&pods),
+        now: context.now,
+        last_failures: &context.last_failures,
+    };
+    let mut plan = reconcile(&view, adoptions);
+    plan.independent(Plan::of(releases));
+    Some(plan)
 }
 
 /// A replica set wakes its deployment; an orphan, all that may adopt it.

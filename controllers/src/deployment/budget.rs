@@ -4,7 +4,7 @@ use apimachinery::int_or_string::{IntOrString, Rounding};
 use k8s_openapi::api::apps::v1::DeploymentSpec;
 use k8s_openapi::apimachinery::pkg::util::intstr;
 
-use super::wanted;
+use super::{is_recreate, wanted};
 use crate::meta::int_or_string;
 
 /// Both in pods.
@@ -16,11 +16,10 @@ pub(super) struct Budget {
 
 /// Percentages of the wanted pods: surge rounded up, unavailable rounded down. Both zero would stand still.
 pub(super) fn budget(spec: &DeploymentSpec) -> Budget {
-    let strategy = spec.strategy.as_ref();
-    if strategy.and_then(|strategy| strategy.type_.as_deref()) == Some("Recreate") {
+    if is_recreate(spec) {
         return Budget { surge: 0, unavailable: 0 };
     }
-    let rolling = strategy.and_then(|strategy| strategy.rolling_update.as_ref());
+    let rolling = spec.strategy.as_ref().and_then(|strategy| strategy.rolling_update.as_ref());
     let total = i64::from(wanted(spec));
     let scale = |value: Option<&intstr::IntOrString>, rounding| {
         let value = value.map_or_else(|| IntOrString::Str("25%".to_owned()), int_or_string);

@@ -1,42 +1,28 @@
 //! Finds, updates or creates the ReplicaSet for the Deployment's current template.
 
+use apimachinery::names::SUBDOMAIN_MAX;
 use apimachinery::view::{self, View as _};
+use client::event_recorder::Event;
 use k8s_openapi::api::apps::v1::{DeploymentSpec, ReplicaSet, ReplicaSetSpec};
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt as _;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::annotations::{self, REVISION, REVISION_HISTORY};
 use super::rolling::new_size;
-use super::{Sets, View, key, name};
-use crate::framework::caches::resources::DEPLOYMENTS;
+use super::status::{CREATE_ERROR, Rollout};
+use super::{Sets, View, asked, name};
 use crate::framework::plan::merge_diff::json as to_json;
 use crate::framework::plan::{Action, Plan, PlannedRequest, normal, warning};
 use crate::meta;
 use crate::shared::controller_revision;
 
 const HASH: &str = "pod-template-hash";
-
-/// What [`sync`] did.
-pub(super) enum Sync {
-    /// There is none; none was created.
-    Absent,
-    /// It needed a change, which is in the plan.
-    Changed,
-    /// It is as it should be.
-    Current,
-}
-
-/// What [`ensure`] did.
-pub(super) enum Ensured<'a> {
-    /// It is there and as it should be.
-    Ready(&'a ReplicaSet),
-    /// The plan makes it so. With the name when it is created.
-    Planned(Option<String>),
-    /// Its name is taken by another: the next try gets another name.
-    Collision,
-}
+/// How many replica sets are created for one template. Someone may edit one by hand, but a webhook changes every one.
+const ATTEMPTS_MAX: i32 = 3;
+/// The length of the annotation with a replica set's earlier revisions, as upstream.
+const REVISION_HISTORY_MAX: usize = 2000;
 
 /// Whether a replica set has the template of a deployment, the label of its hash aside.
 pub(super) fn has_template(replica_set: &ReplicaSet, spec: &DeploymentSpec) -> bool {
@@ -52,52 +38,76 @@ fn without_hash(template: &PodTemplateSpec) -> PodTemplateSpec {
     controller_revision::normal(template)
 }
 
-/// Brings annotations and revision of an existing one up to date; creates none.
-pub(super) fn sync(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>) -> Sync {
-    let Some(new) = sets.new else { return Sync::Absent };
-    let before = plan.steps.len();
-    update(plan, view, sets, new);
-    if plan.steps.len() > before { Sync::Changed } else { Sync::Current }
+/// The last [`ATTEMPTS_MAX`] names for the template, oldest first, if all of them are taken. Otherwise none.
+///
+/// No further replica set is created then, and the last one counts as the new one, whatever template it has.
+pub(super) fn exhausted_names(view: &View<'_>) -> Vec<String> {
+    let last = collision_count(view);
+    let first = last.saturating_sub(ATTEMPTS_MAX - 1);
+    if first < 0 {
+        return Vec::new();
+    }
+
+    let names = Vec::from_iter((first..=last).map(|count| name_for(view, &hash(view, count))));
+    let all_taken = names.iter().all(|name| view.taken_names.contains(&name.as_str()));
+    if all_taken { names } else { Vec::new() }
 }
 
-/// The same, and creates it when there is none.
-pub(super) fn ensure<'a>(plan: &mut Plan, view: &View<'_>, sets: &Sets<'a>) -> Ensured<'a> {
-    if let Some(new) = sets.new {
-        return match sync(plan, view, sets) {
-            Sync::Changed => Ensured::Planned(None),
-            Sync::Absent | Sync::Current => Ensured::Ready(new),
-        };
+/// Reports a new replica set that does not have the template.
+pub(super) fn mutation_warning(view: &View<'_>, sets: &Sets<'_>) -> Option<Event> {
+    let new = sets.new.filter(|_| !sets.exhausted_names.is_empty())?;
+    let message = format!(
+        "The template was changed in {ATTEMPTS_MAX} replica sets in a row, perhaps by a mutating webhook. Using {} as it is",
+        name(new)
+    );
+    Some(warning(&meta::reference(view.deployment), "ReplicaSetMutated", message))
+}
+
+/// Why the missing replica set must not be created: it would be released at once, and the next one, too, each with its pods.
+pub(super) fn obstacle(view: &View<'_>, sets: &Sets<'_>) -> Option<String> {
+    if sets.new.is_some() {
+        return None;
     }
-    let spec = &view.deployment.spec;
-    let body = build(view, spec, sets);
-    let chosen = name(&body).to_owned();
-    if view.replica_sets.iter().any(|other| name(other) == chosen) {
-        return Ensured::Collision;
-    }
-    let about = meta::reference(view.deployment);
-    let size = super::asked(&body);
-    let revision = next_revision(sets).to_string();
-    let mut request = PlannedRequest::from(Action::create(&body)).complain(warning(
-        &about,
-        "ReplicaSetCreateError",
-        format!("Failed to create new replica set {chosen:?}: "),
-    ));
-    if size > 0 {
-        request = request.say(normal(
-            &about,
-            "ScalingReplicaSet",
-            format!("Scaled up replica set {chosen} from 0 to {size}"),
+    if !sets.exhausted_names.is_empty() {
+        return Some(format!(
+            "The replica sets {} have left this Deployment, perhaps because a mutating webhook changes their labels. \
+             Delete them to try again",
+            sets.exhausted_names.join(", ")
         ));
     }
-    plan.request(request);
-    note_revision(plan, view, &revision);
-    Ensured::Planned(Some(chosen))
+
+    let is_selected = meta::selects_labels(view.selector, build(view, sets).labels());
+    (!is_selected).then(|| format!("The selector would not match a new replica set. It must not use the label {HASH}"))
 }
 
-fn build(view: &View<'_>, spec: &DeploymentSpec, sets: &Sets<'_>) -> ReplicaSet {
-    let metadata = &view.deployment.metadata;
-    let collisions = view.deployment.status.as_ref().and_then(|status| status.collision_count).unwrap_or_default();
-    let hash = hash(&spec.template, collisions);
+/// Creates it, unless its name is taken.
+pub(super) fn create(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>) -> Rollout {
+    let replica_set = build(view, sets);
+    let chosen = name(&replica_set);
+    if view.taken_names.contains(&chosen) {
+        return Rollout::Collides;
+    }
+
+    let about = meta::reference(view.deployment);
+    let failure = warning(&about, CREATE_ERROR, creation_failure(chosen, ""));
+    let mut request = PlannedRequest::from(Action::create(&replica_set)).complain(failure);
+    let size = asked(&replica_set);
+    if size > 0 {
+        let message = format!("Scaled up replica set {chosen} from 0 to {size}");
+        request = request.say(normal(&about, "ScalingReplicaSet", message));
+    }
+    plan.request(request);
+    Rollout::Creates(chosen.to_owned())
+}
+
+/// The message of the Event and the condition for a refused creation.
+pub(super) fn creation_failure(name: &str, error: &str) -> String {
+    format!("Failed to create new replica set {name:?}: {error}")
+}
+
+fn build(view: &View<'_>, sets: &Sets<'_>) -> ReplicaSet {
+    let spec = &view.deployment.spec;
+    let hash = hash(view, collision_count(view));
     let mut template = spec.template.clone();
     let labels = template.metadata.get_or_insert_default().labels.get_or_insert_default();
     labels.insert(HASH.to_owned(), hash.clone());
@@ -109,8 +119,8 @@ fn build(view: &View<'_>, spec: &DeploymentSpec, sets: &Sets<'_>) -> ReplicaSet 
     annotations.insert(REVISION.to_owned(), next_revision(sets).to_string());
     ReplicaSet {
         metadata: ObjectMeta {
-            name: Some(format!("{}-{hash}", metadata.name.as_deref().unwrap_or_default())),
-            namespace: metadata.namespace.clone(),
+            name: Some(name_for(view, &hash)),
+            namespace: view.deployment.metadata.namespace.clone(),
             labels: Some(labels),
             annotations: Some(annotations),
             owner_references: Some(vec![meta::controller_reference(view.deployment)]),
@@ -126,57 +136,63 @@ fn build(view: &View<'_>, spec: &DeploymentSpec, sets: &Sets<'_>) -> ReplicaSet 
     }
 }
 
+fn collision_count(view: &View<'_>) -> i32 {
+    view.deployment.status.as_ref().and_then(|status| status.collision_count).unwrap_or_default()
+}
+
+/// The deployment's name, shortened so that the hash fits. A dash must not follow a dot.
+fn name_for(view: &View<'_>, hash: &str) -> String {
+    let base = name(view.deployment);
+    let end = base.floor_char_boundary(SUBDOMAIN_MAX - "-".len() - hash.len());
+    format!("{}-{hash}", base[..end].trim_end_matches('.'))
+}
+
 /// Names the template. Only its own replica set is named by it: an equal template is found by comparison.
-fn hash(template: &PodTemplateSpec, collisions: i32) -> String {
-    let text = to_json(template).to_string();
+fn hash(view: &View<'_>, collisions: i32) -> String {
+    let text = to_json(&view.deployment.spec.template).to_string();
     let salt = if collisions > 0 { collisions.to_string() } else { String::new() };
     meta::safe_text(meta::fnv1a(&[text.as_bytes(), salt.as_bytes()]))
 }
 
-fn next_revision(sets: &Sets<'_>) -> i64 {
+/// The revision that follows those of the old replica sets.
+pub(super) fn next_revision(sets: &Sets<'_>) -> i64 {
     sets.old.iter().map(|replica_set| annotations::revision(replica_set)).max().unwrap_or_default().saturating_add(1)
 }
 
-fn update(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>, new: &ReplicaSet) {
-    let spec = &view.deployment.spec;
+/// The patch that brings an existing one's annotations, revision and `minReadySeconds` up to date.
+pub(super) fn update(view: &View<'_>, sets: &Sets<'_>) -> Option<Action> {
+    let new = sets.new?;
     let mut wanted = annotations::copied(view.deployment);
-    let (next, present) = (next_revision(sets), annotations::revision(new));
-    // A replica set that becomes new again keeps the numbers it had.
-    let revision = if next > present {
+    let next = next_revision(sets);
+    let present = annotations::revision(new);
+    if next > present {
+        wanted.insert(REVISION.to_owned(), next.to_string());
         if present > 0 {
-            let history = new.annotations().get(REVISION_HISTORY);
-            let history = history.map_or(present.to_string(), |history| format!("{history},{present}"));
-            wanted.insert(REVISION_HISTORY.to_owned(), history);
+            wanted.insert(REVISION_HISTORY.to_owned(), revision_history(new, present));
         }
-        next
-    } else {
-        present
-    };
-    wanted.insert(REVISION.to_owned(), revision.to_string());
-    wanted.extend(annotations::sizes(spec).into_iter().filter(|(name, _)| annotations::number(new, name).is_none()));
+    }
+
     let mut patch = json!({});
     if let Some(annotations) = annotations::missing(new, &wanted) {
         view::apps::v1::ReplicaSet::edit(&mut patch).metadata().annotations().set_json(annotations);
     }
-    let min_ready = |spec: Option<i32>| spec.unwrap_or_default();
-    if min_ready(new.spec.min_ready_seconds) != min_ready(spec.min_ready_seconds) {
-        view::apps::v1::ReplicaSet::edit(&mut patch)
-            .spec()
-            .min_ready_seconds()
-            .set_json(min_ready(spec.min_ready_seconds));
+    let min_ready_seconds = view.deployment.spec.min_ready_seconds.unwrap_or_default();
+    if new.spec.min_ready_seconds.unwrap_or_default() != min_ready_seconds {
+        view::apps::v1::ReplicaSet::edit(&mut patch).spec().min_ready_seconds().set_json(min_ready_seconds);
     }
-    if patch != json!({}) {
-        plan.request(Action::update(new, patch));
-    }
-    note_revision(plan, view, &revision.to_string());
+    (patch != json!({})).then(|| Action::update(new, patch))
 }
 
-/// The deployment shows the revision of its new replica set. Written through the status, an annotation leaves the generation alone.
-fn note_revision(plan: &mut Plan, view: &View<'_>, revision: &str) {
-    let metadata = &view.deployment.metadata;
-    let present = metadata.annotations.as_ref().and_then(|annotations| annotations.get(REVISION));
-    if present.map(String::as_str) != Some(revision) {
-        let patch: Value = json!({"metadata": {"annotations": {REVISION: revision}}});
-        plan.request(Action::patch_status(DEPLOYMENTS, key(metadata), patch));
+/// A replica set that becomes new again keeps the revisions it had, as many of the latest as fit.
+fn revision_history(replica_set: &ReplicaSet, latest: i64) -> String {
+    let earlier = replica_set.annotations().get(REVISION_HISTORY);
+    let history = earlier.map_or(latest.to_string(), |earlier| format!("{earlier},{latest}"));
+
+    let mut kept = history.as_str();
+    while kept.len() > REVISION_HISTORY_MAX
+        && let Some((_, later)) = kept.split_once(',')
+    {
+        kept = later;
     }
+    kept.to_owned()
 }

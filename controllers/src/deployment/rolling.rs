@@ -4,34 +4,29 @@
 use k8s_openapi::api::apps::v1::{DeploymentSpec, ReplicaSet};
 
 use super::budget::budget;
-use super::new_replica_set::{Ensured, ensure};
-use super::status::Reason;
-use super::{Sets, View, asked, available, scale_to, total, wanted};
+use super::status::Rollout;
+use super::{Sets, View, asked, available, is_recreate, new_replica_set, scale_to, total, wanted};
 use crate::framework::plan::{Plan, PlannedRequest};
 
-/// One move. The reason is news for the Progressing condition.
-pub(super) fn advance(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>) -> Option<Reason> {
+/// One move.
+pub(super) fn advance(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>) -> Rollout {
     let spec = &view.deployment.spec;
-    let new = match ensure(plan, view, sets) {
-        Ensured::Ready(new) => new,
-        Ensured::Planned(Some(name)) => return Some(Reason::Created(name)),
-        Ensured::Planned(None) => return None,
-        Ensured::Collision => return Some(Reason::Collision),
-    };
+    let Some(new) = sets.new else { return new_replica_set::create(plan, view, sets) };
+
     let size = new_size(spec, sets);
-    if size != asked(new) {
+    if size == asked(new) {
+        // As upstream, the generation counts as observed even if an old one cannot shrink.
+        plan.branch(Plan::of(shrink_old(view, spec, sets, new)));
+    } else {
         plan.together(scale_to(view, spec, new, size));
-        return None;
     }
-    plan.together(shrink_old(view, spec, sets, new));
-    None
+    Rollout::Moves
 }
 
 /// The size the new replica set should have now.
 pub(super) fn new_size(spec: &DeploymentSpec, sets: &Sets<'_>) -> i32 {
     let present = sets.new.map_or_default(asked);
-    let recreate = spec.strategy.as_ref().and_then(|strategy| strategy.type_.as_deref()) == Some("Recreate");
-    if recreate || present > wanted(spec) {
+    if is_recreate(spec) || present > wanted(spec) {
         return wanted(spec);
     }
     let total = total(sets.all().map(asked));
@@ -91,8 +86,16 @@ mod tests {
         }))
         .unwrap();
         let (old, new) = (set("old", 2, 3), set("new", 3, 2));
-        let sets = Sets { new: Some(&new), old: vec![&old] };
-        let view = View { deployment: &deployment, replica_sets: &[], pods: &[], now: jiff::Timestamp::UNIX_EPOCH };
+        let sets = Sets { new: Some(&new), old: vec![&old], exhausted_names: Vec::new() };
+        let view = View {
+            deployment: &deployment,
+            selector: &client::matching::label_selector(&deployment.spec.selector).unwrap(),
+            replica_sets: &[],
+            taken_names: &[],
+            pods: &[],
+            now: jiff::Timestamp::UNIX_EPOCH,
+            last_failures: &crate::framework::Failures::default(),
+        };
         let requests = shrink_old(&view, &deployment.spec, &sets, &new);
         let sizes = requests.iter().map(|request| match &request.action {
             Action::Patch { key, patch, .. } => (key.name.to_string(), patch["spec"]["replicas"].clone()),

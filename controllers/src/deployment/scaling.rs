@@ -19,7 +19,11 @@ pub(super) fn scale(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>) {
     let spec = &view.deployment.spec;
     let active: Vec<&ReplicaSet> = sets.all().filter(|replica_set| asked(replica_set) > 0).collect();
     let sizes = match active.as_slice() {
-        [] => sets.new.or(sets.old.last().copied()).map(|latest| (latest, wanted(spec))).into_iter().collect(),
+        [] => {
+            let latest = sets.new.or(sets.old.last().copied()).filter(|_| wanted(spec) > 0);
+            Vec::from_iter(latest.map(|latest| (latest, wanted(spec))))
+        }
+        [only] if asked(only) == wanted(spec) && !is_wanted(spec, sets) => Vec::new(),
         [only] => vec![(*only, wanted(spec))],
         _ if is_saturated(spec, sets) => {
             let old = sets.old.iter().filter(|replica_set| asked(replica_set) > 0);

@@ -2,18 +2,24 @@
 
 use std::time::Duration;
 
+use apimachinery::view::{self, View as _};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::{DeploymentCondition, DeploymentStatus, ReplicaSet};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::ResourceExt as _;
 use serde_json::json;
 
+use super::annotations::{self, REVISION};
 use super::budget::budget;
-use super::{Sets, View, actual, available, key, name, wanted};
-use crate::framework::caches::resources::DEPLOYMENTS;
+use super::new_replica_set::{creation_failure, next_revision};
+use super::{Sets, View, actual, available, name, wanted};
+use crate::framework::Verb;
+use crate::framework::caches::resources::{DEPLOYMENTS, REPLICA_SETS};
 use crate::framework::plan::merge_diff::between;
 use crate::framework::plan::{Action, Plan};
 use crate::meta;
 
+pub(super) const CREATE_ERROR: &str = "ReplicaSetCreateError";
 const AVAILABLE: &str = "Available";
 const PROGRESSING: &str = "Progressing";
 const REPLICA_FAILURE: &str = "ReplicaFailure";
@@ -21,48 +27,105 @@ const NEW_AVAILABLE: &str = "NewReplicaSetAvailable";
 const TIMED_OUT: &str = "ProgressDeadlineExceeded";
 const PAUSED: &str = "DeploymentPaused";
 
-/// Whether this reconcile may judge the progress.
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// What the steps of a plan mean for the rollout.
+#[derive(Clone, PartialEq, Eq)]
 pub(super) enum Rollout {
-    /// It is paused, being scaled or on its way out.
+    /// It is paused, being scaled or on its way out, so its progress is not judged.
     Still,
     /// It rolls, or is done.
     Moves,
-}
-
-/// News of this very reconcile.
-pub(super) enum Reason {
+    /// Replica sets are being adopted, and are not counted yet.
+    Adopts,
     /// The new replica set is being created, with this name.
-    Created(String),
+    Creates(String),
     /// Its name is taken: the hash has to change.
-    Collision,
+    Collides,
+    /// It cannot be created, with this message.
+    CannotCreate(String),
 }
 
 /// Adds the patch of the status when something differs, and the time at which progress is judged again.
-pub(super) fn report(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>, rollout: Rollout, reason: Option<Reason>) {
-    let before = view.deployment.status.clone().unwrap_or_default();
-    let mut after = counts(view, sets);
-    if matches!(reason, Some(Reason::Collision)) {
-        after.collision_count = Some(before.collision_count.unwrap_or_default() + 1);
+///
+/// That patch observes the generation, so it needs the plan's steps. While they fail, another patch reports what the caches show.
+pub(super) fn report(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>, rollout: &Rollout) {
+    let mut before = view.deployment.status.clone().unwrap_or_default();
+    if !view.last_failures.is_empty() {
+        let mut after = status(plan, view, sets, &before, &after_failure(view, rollout));
+        after.observed_generation = before.observed_generation;
+        plan.independent(Plan::of(patch(view, &before, &after, None)));
+        before = after;
     }
+
+    if *rollout != Rollout::Adopts {
+        let after = status(plan, view, sets, &before, rollout);
+        plan.together(patch(view, &before, &after, revision(sets, rollout)));
+    }
+}
+
+/// What the rollout is known to be if the steps fail again.
+fn after_failure(view: &View<'_>, rollout: &Rollout) -> Rollout {
+    // A name that the cache did not show as taken is handled as a collision once it does.
+    let refusal = view.last_failures.of(Verb::Create, &REPLICA_SETS).filter(|it| it.reason != "AlreadyExists");
+    match (rollout, refusal) {
+        (Rollout::Creates(name), Some(refusal)) => Rollout::CannotCreate(creation_failure(name, &refusal.message)),
+        (Rollout::Creates(_) | Rollout::Collides, _) => Rollout::Still,
+        _ => rollout.clone(),
+    }
+}
+
+/// The revision of the new replica set, once that is the highest.
+fn revision(sets: &Sets<'_>, rollout: &Rollout) -> Option<i64> {
+    let next = next_revision(sets);
+    match rollout {
+        Rollout::Creates(_) => Some(next),
+        _ => sets.new.map(annotations::revision).filter(|revision| *revision >= next),
+    }
+}
+
+/// Written through the status, the annotation with the revision leaves the generation alone.
+fn patch(
+    view: &View<'_>,
+    before: &DeploymentStatus,
+    after: &DeploymentStatus,
+    revision: Option<i64>,
+) -> Option<Action> {
+    let mut patch = between(before, after).map_or(json!({}), |status| json!({"status": status}));
+    if let Some(revision) = revision.map(|revision| revision.to_string())
+        && view.deployment.annotations().get(REVISION) != Some(&revision)
+    {
+        view::apps::v1::Deployment::edit(&mut patch).metadata().annotations().set_json(json!({REVISION: revision}));
+    }
+    (patch != json!({})).then(|| Action::patch_status(DEPLOYMENTS, meta::key(&view.deployment.metadata), patch))
+}
+
+fn status(
+    plan: &mut Plan,
+    view: &View<'_>,
+    sets: &Sets<'_>,
+    before: &DeploymentStatus,
+    rollout: &Rollout,
+) -> DeploymentStatus {
+    let mut after = counts(view, sets);
+    if *rollout == Rollout::Collides {
+        after.collision_count = Some(before.collision_count.unwrap_or_default().saturating_add(1));
+    }
+
     let mut conditions = Conditions { all: before.conditions.clone().unwrap_or_default(), now: view.now };
     availability(&mut conditions, view, &after);
-    if deadline(view).is_none() {
-        conditions.remove(PROGRESSING);
-    } else if let Some(Reason::Created(created)) = &reason {
-        conditions.set(PROGRESSING, "True", "NewReplicaSetCreated", &format!("Created new replica set {created:?}"));
-    } else {
-        pausing(&mut conditions, view);
-        if rollout == Rollout::Moves {
-            progress(plan, &mut conditions, view, sets, (&before, &after));
+    pausing(&mut conditions, view);
+    match rollout {
+        _ if deadline(view).is_none() => conditions.remove(PROGRESSING),
+        Rollout::Creates(name) => {
+            conditions.set(PROGRESSING, "True", "NewReplicaSetCreated", &format!("Created new replica set {name:?}"));
         }
+        Rollout::CannotCreate(message) => conditions.set(PROGRESSING, "False", CREATE_ERROR, message),
+        Rollout::Moves => progress(plan, &mut conditions, view, sets, (before, &after)),
+        Rollout::Still | Rollout::Adopts | Rollout::Collides => {}
     }
     replica_failure(&mut conditions, sets);
+
     after.conditions = (!conditions.all.is_empty()).then_some(conditions.all);
-    if let Some(patch) = between(&before, &after) {
-        let key = key(&view.deployment.metadata);
-        plan.independent(Action::patch_status(DEPLOYMENTS, key, json!({"status": patch})));
-    }
+    after
 }
 
 /// Whether all pods are new and available.
@@ -147,7 +210,8 @@ fn progress(
     let (Some(deadline), Some(since)) = (deadline(view), present.last_update_time) else { return };
     let left = deadline - view.now.duration_since(since.0);
     match Duration::try_from(left) {
-        _ if present.reason.as_deref() == Some(TIMED_OUT) => {}
+        // The time of a completed rollout says nothing about the next one.
+        _ if matches!(present.reason.as_deref(), Some(TIMED_OUT | NEW_AVAILABLE)) => {}
         Ok(left) if !left.is_zero() => plan.wake(left + Duration::from_secs(1)),
         _ => conditions.set(PROGRESSING, "False", TIMED_OUT, &format!("{what} has timed out progressing.")),
     }

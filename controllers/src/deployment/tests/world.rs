@@ -30,6 +30,8 @@ pub(crate) struct World {
     objects: BTreeMap<Id, Value>,
     revision: i64,
     now: Timestamp,
+    /// A merge patch that a webhook applies to every replica set that is written.
+    mutation: Value,
 }
 
 impl World {
@@ -39,7 +41,7 @@ impl World {
             cache.apply(SourceEvent::Reset(Vec::new(), 1));
         }
         let now = "2026-01-01T00:00:00Z".parse().unwrap();
-        Self { caches, objects: BTreeMap::new(), revision: 1, now }
+        Self { caches, objects: BTreeMap::new(), revision: 1, now, mutation: json!({}) }
     }
 
     /// Runs a line of a script.
@@ -47,6 +49,10 @@ impl World {
         let words: Vec<&str> = line.split_whitespace().collect();
         match words.as_slice() {
             ["deployment", name, settings @ ..] => self.deployment(name, settings),
+            ["webhook", mutation] => {
+                self.mutation = serde_json::from_str(mutation).unwrap();
+                String::new()
+            }
             ["step"] => self.step().0,
             ["settle"] => self.settle(),
             ["kubelet"] => self.kubelet(true),
@@ -92,23 +98,22 @@ impl World {
         String::new()
     }
 
-    /// Every deployment and replica set is reconciled once. True: something was done.
+    /// Every deployment and replica set is reconciled once. True: something has changed.
     fn step(&mut self) -> (String, bool) {
         let mut text = String::new();
-        let mut acted = false;
+        let revision = self.revision;
         for (controller, resource) in [(&deployment::CONTROLLER, DEPLOYMENTS), (&replica_set::CONTROLLER, REPLICA_SETS)]
         {
             let keys: Vec<Key> = self.objects.keys().filter(|id| id.0 == resource).map(|id| id.1.clone()).collect();
             for key in keys {
                 let plan = self.reconcile(controller, &Item::new(resource.clone(), key));
-                acted |= !plan.steps.is_empty();
                 for line in plan.to_string().lines().filter(|line| is_telling(line)) {
                     writeln!(text, "{line}").unwrap();
                 }
                 self.apply(plan);
             }
         }
-        (text, acted)
+        (text, self.revision != revision)
     }
 
     /// Steps until nothing is left to do.
@@ -118,6 +123,9 @@ impl World {
             let (step, acted) = self.step();
             text.push_str(&step);
             if !acted {
+                // Only a webhook makes a write change nothing.
+                let has_webhook = self.mutation != json!({});
+                assert!(has_webhook || !self.plans().contains("patch "), "{}", self.plans());
                 return text + &self.show();
             }
         }
@@ -167,6 +175,9 @@ impl World {
     }
 
     fn create(&mut self, resource: &Resource, mut body: Value) {
+        if *resource == REPLICA_SETS {
+            merge(&mut body, &self.mutation);
+        }
         let metadata = &mut body["metadata"];
         metadata["uid"] = format!("uid-{}", self.revision).into();
         metadata["creationTimestamp"] = self.now.to_string().into();
@@ -180,6 +191,9 @@ impl World {
         let Some(before) = self.objects.get(id).cloned() else { return };
         let mut after = before.clone();
         merge(&mut after, patch);
+        if id.0 == REPLICA_SETS {
+            merge(&mut after, &self.mutation);
+        }
         if after["spec"] != before["spec"] {
             let generation = before["metadata"]["generation"].as_i64().unwrap();
             after["metadata"]["generation"] = (generation + 1).into();
