@@ -11,19 +11,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::collect::CollectMap as _;
-use apimachinery::view::{Unstructured, View as _};
 use client::Key;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use serde_json::{Value, json};
 
 use crate::framework::caches::resources::{ENDPOINT_SLICES, NODES, PODS, SERVICES};
 use crate::framework::caches::{Cached, Caches, decode};
-use crate::framework::plan::merge_diff::{merge_diff, with_list};
-use crate::framework::plan::{Action, Burst, Deletion, Plan, PlannedRequest};
+use crate::framework::plan::Plan;
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
-use crate::meta::{self, Names, Strings};
+use crate::meta::{self, Strings};
 use crate::pod_digest::backend::Backend;
 use crate::shared::batching::pause_left;
 
@@ -33,9 +29,10 @@ pub mod mirroring;
 mod packing;
 pub(crate) mod pods;
 pub(crate) mod ports;
+mod writer;
 
-use packing::{Slot, pack};
 use pods::families;
+use writer::{Writer, removal};
 
 /// The label with the name of the Service.
 pub(crate) const SERVICE_NAME: &str = "kubernetes.io/service-name";
@@ -76,21 +73,13 @@ struct Facts<'a> {
 fn reconcile(view: &Facts<'_>, capacity: &hints::Capacity) -> Plan {
     let mut plan = Plan::default();
     let service = view.service;
-    if pods::selector(service).is_none() || service.metadata.deletion_timestamp.is_some() {
+    if pods::selector(service).is_none() {
         return plan;
     }
-    let mut names = Names::new(view.seed);
+
     let families = families(service);
-    let metadata = ObjectMeta {
-        generate_name: Some(format!("{}-", meta::name(service))),
-        namespace: service.metadata.namespace.clone(),
-        labels: Some(labels(service)),
-        owner_references: Some(vec![meta::controller_reference(service)]),
-        ..ObjectMeta::default()
-    };
-    let (mut writes, mut deletions, mut burst) = (Vec::new(), Vec::new(), Burst::default());
+    let mut writer = Writer::new(service, labels(service), None, view.seed);
     for family in &families {
-        let existing: Vec<&EndpointSlice> = view.slices.iter().filter(|slice| slice.address_type == *family).collect();
         let (mut groups, left_out) = pods::groups(service, view.pods, view.zones, family);
         if left_out > 0 {
             let most = pods::PORTS_MAX;
@@ -99,52 +88,10 @@ fn reconcile(view: &Facts<'_>, capacity: &hints::Capacity) -> Plan {
             plan.warn(&meta::reference(service), "TooManyEndpoints", message);
         }
         hints::add(service, capacity, &mut groups);
-        let packed = pack(&existing, groups);
-        writes
-            .extend(burst.take(packed.slots.into_iter().filter_map(|slot| write(&metadata, family, slot, &mut names))));
-        deletions.extend(packed.unused.into_iter().map(delete));
+        plan.independent(writer.plan(family, view.slices, groups));
     }
-    let others = view.slices.iter().filter(|slice| !families.contains(&&*slice.address_type));
-    deletions.extend(others.map(delete));
-    plan.together(writes);
-    // What a slice says elsewhere now is there before the slice goes.
-    if !burst.is_full() {
-        plan.together(deletions);
-    }
+    plan.independent(removal(view.slices.iter().filter(|slice| !families.contains(&&*slice.address_type))));
     plan
-}
-
-/// What makes the slice as it should be; nothing when it is. Its annotations are left alone unless `metadata` has a map of them.
-fn write(metadata: &ObjectMeta, family: &str, slot: Slot<'_>, names: &mut Names) -> Option<PlannedRequest> {
-    let mut slice = EndpointSlice {
-        metadata: metadata.clone(),
-        address_type: family.to_owned(),
-        endpoints: Some(slot.endpoints),
-        ports: Some(slot.ports),
-    };
-    let Some(existing) = slot.existing else {
-        slice.metadata.name = Some(names.generate(metadata.generate_name.as_deref().unwrap_or_default()));
-        return Some(Action::create(&slice).into());
-    };
-    let (mut before, mut after) = (kept(existing), kept(&slice));
-    if let Some(annotations) = &metadata.annotations {
-        Unstructured::edit(&mut before)
-            .metadata()
-            .annotations()
-            .set_json(json!(existing.metadata.annotations.clone().unwrap_or_default()));
-        Unstructured::edit(&mut after).metadata().annotations().set_json(json!(annotations));
-    }
-    let endpoints = [existing, &slice].map(|slice| slice.endpoints.as_deref().unwrap_or_default());
-    let patch = with_list(merge_diff(&before, &after), "endpoints", endpoints)?;
-    Some(Action::update(existing, patch).into())
-}
-
-/// The part of a slice that this controller decides on, without its endpoints.
-fn kept(slice: &EndpointSlice) -> Value {
-    json!({
-        "metadata": { "labels": slice.metadata.labels, "ownerReferences": slice.metadata.owner_references },
-        "ports": packing::ports(slice),
-    })
 }
 
 /// The labels that a Service passes on to its slices and its Endpoints.
@@ -163,10 +110,6 @@ fn labels(service: &Service) -> Strings {
     labels.insert(SERVICE_NAME.to_owned(), service.metadata.name.clone().unwrap_or_default());
     labels.insert(MANAGED_BY.to_owned(), MANAGER.to_owned());
     labels
-}
-
-fn delete(slice: &EndpointSlice) -> PlannedRequest {
-    Deletion::of(slice, "its Service does not need it").into()
 }
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {

@@ -16,9 +16,9 @@ use crate::endpoint_slice::{ENDPOINTS_MANAGED_BY, inherited_labels, pods};
 use crate::framework::caches::decode;
 use crate::framework::caches::resources::{ENDPOINTS, PODS, SERVICES};
 use crate::framework::plan::merge_diff::{merge_diff, with_list};
-use crate::framework::plan::{Action, Deletion, Plan};
+use crate::framework::plan::{Action, Deletion, Plan, PlannedRequest, warning};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
-use crate::meta::Strings;
+use crate::meta::{self, Strings};
 use crate::pod_digest::backend::Backend;
 use crate::shared::batching::pause_left;
 
@@ -42,9 +42,7 @@ pub static CONTROLLER: Controller = Controller {
 fn reconcile(service: Option<&Service>, pods: &[Arc<Backend>], endpoints: Option<&Endpoints>) -> Plan {
     let mut plan = Plan::default();
     match (service, endpoints) {
-        (Some(service), _) if pods::selector(service).is_some() && service.metadata.deletion_timestamp.is_none() => {
-            write(&mut plan, service, pods, endpoints);
-        }
+        (Some(service), _) if pods::selector(service).is_some() => write(&mut plan, service, pods, endpoints),
         (None, Some(endpoints)) if is_ours(endpoints.metadata.labels.as_ref()) => {
             plan.request(Deletion::of(endpoints, "its Service is gone"));
         }
@@ -72,7 +70,8 @@ fn write(plan: &mut Plan, service: &Service, pods: &[Arc<Backend>], present: Opt
         subsets: Some(subsets),
     };
     let Some(present) = present else {
-        plan.request(Action::create(&wanted));
+        let complaint = warning(&meta::reference(&wanted), "FailedToCreateEndpoint", "Error creating: ");
+        plan.request(PlannedRequest::from(Action::create(&wanted)).complain(complaint));
         return;
     };
     let kept = |endpoints: &Endpoints| {
@@ -81,7 +80,8 @@ fn write(plan: &mut Plan, service: &Service, pods: &[Arc<Backend>], present: Opt
     };
     let subsets = [present, &wanted].map(|endpoints| endpoints.subsets.as_deref().unwrap_or_default());
     if let Some(patch) = with_list(merge_diff(&kept(present), &kept(&wanted)), "subsets", subsets) {
-        plan.request(Action::update(present, patch));
+        let complaint = warning(&meta::reference(present), "FailedToUpdateEndpoint", "Error updating: ");
+        plan.request(PlannedRequest::from(Action::update(present, patch)).complain(complaint));
     }
 }
 

@@ -8,16 +8,16 @@ use apimachinery::env::InjectedBug;
 use client::Key;
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointSubset, Endpoints, Service};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt as _;
 
-use super::packing::{Group, pack};
-use super::{ENDPOINTS_MANAGED_BY, MANAGED_BY, SERVICE_NAME, delete, write};
+use super::packing::Group;
+use super::writer::{Writer, removal};
+use super::{ENDPOINTS_MANAGED_BY, MANAGED_BY, SERVICE_NAME};
 use crate::framework::caches::resources::{ENDPOINT_SLICES, ENDPOINTS, SERVICES};
 use crate::framework::caches::{Cached, decode};
-use crate::framework::plan::{Burst, Plan};
+use crate::framework::plan::Plan;
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch};
-use crate::meta::{self, Names};
+use crate::meta;
 
 const MANAGER: &str = "endpointslicemirroring-controller.k8s.io";
 const SKIP: &str = "endpointslice.kubernetes.io/skip-mirror";
@@ -39,54 +39,34 @@ pub static CONTROLLER: Controller = Controller {
 
 /// Makes `slices` say what `endpoints` does; `None` removes them.
 fn reconcile(endpoints: Option<&Endpoints>, slices: &[EndpointSlice], seed: u64) -> Plan {
-    let (mut plan, mut names) = (Plan::default(), Names::new(seed));
-    let Some(endpoints) = endpoints else {
-        plan.together(slices.iter().map(delete));
-        return plan;
-    };
-    let (mut writes, mut deletions, metadata) = (Vec::new(), Vec::new(), metadata(endpoints));
-    let mut burst = Burst::default();
+    let Some(endpoints) = endpoints else { return removal(slices) };
+    let mut plan = Plan::default();
+    let mut writer = writer(endpoints, seed);
     let subsets = endpoints.subsets.as_deref().unwrap_or_default();
     for (family, is_ipv4) in [("IPv4", true), ("IPv6", false)] {
-        let existing: Vec<&EndpointSlice> = slices.iter().filter(|slice| slice.address_type == family).collect();
         let groups = groups(subsets, is_ipv4);
         if groups.is_empty() {
-            deletions.extend(existing.into_iter().map(delete));
-            continue;
+            plan.independent(removal(slices.iter().filter(|slice| slice.address_type == family)));
+        } else {
+            plan.independent(writer.plan(family, slices, groups));
         }
-        let packed = pack(&existing, groups);
-        writes
-            .extend(burst.take(packed.slots.into_iter().filter_map(|slot| write(&metadata, family, slot, &mut names))));
-        deletions.extend(packed.unused.into_iter().map(delete));
     }
+
     let skipped: usize =
         subsets.iter().map(|all| addresses(all).count().saturating_sub(ADDRESSES_PER_SUBSET_MAX)).sum();
-    if skipped > 0 && !writes.is_empty() {
+    if skipped > 0 && !plan.steps.is_empty() {
         let message = format!("A subset may have {ADDRESSES_PER_SUBSET_MAX} addresses; {skipped} were not mirrored");
         plan.warn(&meta::reference(endpoints), "TooManyAddressesToMirror", message);
-    }
-    plan.together(writes);
-    if !burst.is_full() {
-        plan.together(deletions);
     }
     plan
 }
 
-fn metadata(endpoints: &Endpoints) -> ObjectMeta {
-    let own = &endpoints.metadata;
-    let name = own.name.clone().unwrap_or_default();
-    let (mut labels, mut annotations) =
-        (own.labels.clone().unwrap_or_default(), own.annotations.clone().unwrap_or_default());
-    labels.extend([(SERVICE_NAME.to_owned(), name.clone()), (MANAGED_BY.to_owned(), MANAGER.to_owned())]);
+fn writer(endpoints: &Endpoints, seed: u64) -> Writer {
+    let mut labels = endpoints.labels().clone();
+    labels.extend([(SERVICE_NAME.to_owned(), endpoints.name_any()), (MANAGED_BY.to_owned(), MANAGER.to_owned())]);
+    let mut annotations = endpoints.annotations().clone();
     annotations.retain(|key, _| !NOT_COPIED.contains(&key.as_str()));
-    ObjectMeta {
-        generate_name: Some(format!("{name}-")),
-        namespace: own.namespace.clone(),
-        labels: Some(labels),
-        annotations: Some(annotations),
-        owner_references: Some(vec![meta::controller_reference(endpoints)]),
-        ..ObjectMeta::default()
-    }
+    Writer::new(endpoints, labels, Some(annotations), seed)
 }
 
 /// The addresses of a subset with their readiness, the ready ones first.
@@ -150,8 +130,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     }
     let endpoints: Endpoints = decode(&endpoints)?;
     let is_lock = endpoints.annotations().contains_key(LEADER_LOCK);
-    let is_mirrored = !is_lock && endpoints.metadata.deletion_timestamp.is_none();
-    Some(reconcile(is_mirrored.then_some(&endpoints), &slices, context.seed))
+    Some(reconcile((!is_lock).then_some(&endpoints), &slices, context.seed))
 }
 
 /// The Service of a slice that this controller manages.
@@ -218,6 +197,23 @@ subsets:
         assert_eq!((&metadata["labels"]["team"], &metadata["annotations"]["note"]), (&json!("x"), &json!("kept")));
         assert_eq!(metadata["ownerReferences"][0]["kind"], "Endpoints");
         assert_eq!(plan_for(&caches, &CONTROLLER, "endpoints a/db").to_string(), "nothing to do\n");
+    }
+
+    #[test]
+    fn terminating_endpoints_keep_their_slices_and_get_no_new_ones() {
+        let terminating = caches(&GIVEN.replace("uid: e1", "uid: e1, deletionTimestamp: '2026-01-01T00:00:00Z'"));
+        assert!(mirrored(&terminating).is_empty());
+
+        mirrored(&caches(GIVEN)).into_iter().for_each(|slice| see(&terminating, slice));
+        assert_eq!(plan_for(&terminating, &CONTROLLER, "endpoints a/db").to_string(), "nothing to do\n");
+    }
+
+    #[test]
+    fn a_refused_slice_does_not_keep_the_addresses_of_another_family() {
+        let changed = caches(&GIVEN.replace("{ip: '2001:db8::1'}", "{ip: 192.0.2.3}"));
+        mirrored(&caches(GIVEN)).into_iter().for_each(|slice| see(&changed, slice));
+        let accepted = plan_for(&changed, &CONTROLLER, "endpoints a/db").despite("192.0.2.3");
+        assert!(accepted.starts_with("delete endpointslices"), "{accepted}");
     }
 
     #[test]

@@ -3,7 +3,7 @@ use std::time::Duration;
 use expect_test::expect;
 
 use super::CONTROLLER;
-use crate::testing::{check, plan_soon_after};
+use crate::testing::{caches, check, plan_for, plan_soon_after};
 
 /// The Service `a/web` at port 80, with more in its spec.
 pub(crate) fn service(spec: &str) -> String {
@@ -176,6 +176,51 @@ fn slices_of_a_family_that_is_not_wanted_go() {
         delete endpointslices.discovery.k8s.io a/web-x
     "#]],
     );
+}
+
+#[test]
+fn a_refused_slice_holds_back_only_the_deletions_of_its_family() {
+    let six = slice("web-six", PORTS).replace("IPv4", "IPv6");
+    let given = service("") + &pod("p", "10.0.0.2", "True", "") + &slice("web-x", "") + &slice("web-y", "") + &six;
+    let plan = plan_for(&caches(&given), &CONTROLLER, "services a/web");
+    assert!(plan.to_string().contains("delete endpointslices.discovery.k8s.io a/web-y"), "{plan}");
+    assert_eq!(plan.despite("a/web-x"), "delete endpointslices.discovery.k8s.io a/web-six\n");
+}
+
+#[test]
+fn a_refused_write_is_reported() {
+    let empty = "\n---\n{apiVersion: v1, kind: Endpoints, metadata: {name: web, namespace: a}}";
+    for (controller, present, reason) in [
+        (&CONTROLLER, "", "FailedToUpdateEndpointSlices"),
+        (&crate::endpoints::CONTROLLER, "", "FailedToCreateEndpoint"),
+        (&crate::endpoints::CONTROLLER, empty, "FailedToUpdateEndpoint"),
+    ] {
+        let plan = plan_for(&caches(&(service("") + present)), controller, "services a/web");
+        let complaint = plan.into_requests().find_map(|request| request.on_failure);
+        assert_eq!(complaint.unwrap().reason, reason);
+    }
+}
+
+#[test]
+fn a_terminating_service_follows_its_pods_but_gains_no_slice() {
+    let terminating = service("").replace("uid: s1", "uid: s1, deletionTimestamp: '2026-01-01T00:00:00Z'");
+    let plan = |controller, present: &str| {
+        let given = terminating.clone() + &pod("p", "10.0.0.2", "True", "") + present;
+        plan_for(&caches(&given), controller, "services a/web").to_string()
+    };
+
+    let endpoints = "\n---\n{apiVersion: v1, kind: Endpoints, metadata: {name: web, namespace: a}}";
+    assert!(plan(&crate::endpoints::CONTROLLER, endpoints).contains("10.0.0.2"));
+    assert!(plan(&CONTROLLER, &slice("web-x", PORTS)).contains("10.0.0.2"));
+
+    let orphan = slice("web-x", PORTS).replace("ownerReferences", "ignored");
+    assert_eq!([plan(&CONTROLLER, ""), plan(&CONTROLLER, &orphan)], ["nothing to do\n"; 2]);
+}
+
+#[test]
+fn a_slice_is_deleted_only_once() {
+    let held = slice("web-y", "").replace("uid: web-y", "uid: web-y, deletionTimestamp: '2026-01-01T00:00:00Z'");
+    check(&CONTROLLER, "services a/web", &(service("") + &slice("web-x", "") + &held), expect!["nothing to do\n"]);
 }
 
 #[tokio::test(start_paused = true)]
