@@ -147,12 +147,13 @@ fn publish(service: &Service, outcome: Outcome, now: Timestamp) -> Option<Planne
             "message": "The address is older than the support for MetalLB's annotation", "lastTransitionTime": since,
         }));
     }
-    let request = PlannedRequest::from(write_status(service, &ingress, conditions));
+    let about = meta::reference(service);
+    let complaint = warning(&about, "SyncLoadBalancerFailed", "The status cannot be written: ");
+    let request = PlannedRequest::from(write_status(service, &ingress, conditions)).complain(complaint);
     if previous.is_some_and(|condition| condition.message == message) {
         // Only the nodes have changed.
         return Some(request);
     }
-    let about = meta::reference(service);
     Some(request.say(match (is_lacking, ignored.is_empty()) {
         (true, _) => warning(&about, reason, message),
         (false, false) => warning(&about, "AnnotationNotHonoured", message),

@@ -342,3 +342,14 @@ fn a_separate_ingress_class_never_gets_the_addresses_of_the_nodes() {
     cluster.set_pool("10.0.0.240-10.0.0.240");
     assert!(cluster.shown("lan").starts_with("[10.0.0.240]"), "{}", cluster.shown("lan"));
 }
+
+#[test]
+fn a_refused_status_is_reported_and_holds_up_no_other_service() {
+    let cluster = Cluster::new("192.0.2.0/28");
+    ["first", "second"].into_iter().for_each(|name| cluster.store(cluster.stored(name)));
+
+    let plan = plan_for(&cluster.0, &CONTROLLER, "services all");
+    assert!(plan.despite("a/first").contains("a/second"));
+    let complaint = plan.into_requests().find_map(|request| request.on_failure).unwrap();
+    assert_eq!((complaint.reason.as_str(), complaint.about.name.as_deref()), ("SyncLoadBalancerFailed", Some("first")));
+}
