@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use client::Key;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use serde_json::json;
+use kube::ResourceExt as _;
 
 use crate::framework::caches::resources::{CONFIG_MAPS, NAMESPACES};
-use crate::framework::plan::{Action, Plan};
+use crate::framework::plan::{Action, Plan, merge_diff};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
 use crate::namespace::is_active;
 
@@ -36,21 +36,21 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Option<Plan> {
         return None;
     }
 
-    let key = Key::new(item.key.name.clone(), NAME);
-    let data = BTreeMap::from([(FILE.to_owned(), root_ca_pem.clone())]);
-    if let Some(present) = context.caches.typed::<ConfigMap>(&key) {
-        let is_outdated = present.data.as_ref() != Some(&data);
-        return is_outdated.then(|| Plan::of([Action::patch(CONFIG_MAPS, key, json!({"data": data}))]));
+    let present = context.caches.typed::<ConfigMap>(&Key::new(item.key.name.clone(), NAME));
+    let metadata =
+        ObjectMeta { name: Some(NAME.to_owned()), namespace: namespace.metadata.name, ..ObjectMeta::default() };
+    let mut wanted = present.clone().unwrap_or(ConfigMap { metadata, ..ConfigMap::default() });
+    wanted.data = Some(BTreeMap::from([(FILE.to_owned(), root_ca_pem.clone())]));
+    let (name, text) = DESCRIPTION;
+    if wanted.annotations().get(name).is_none_or(String::is_empty) {
+        wanted.annotations_mut().insert(name.to_owned(), text.to_owned());
     }
 
-    let (name, text) = DESCRIPTION;
-    let metadata = ObjectMeta {
-        name: Some(NAME.to_owned()),
-        namespace: namespace.metadata.name,
-        annotations: Some(BTreeMap::from([(name.to_owned(), text.to_owned())])),
-        ..ObjectMeta::default()
+    let action = match present {
+        Some(present) => Action::update(&present, merge_diff::between(&present, &wanted)?),
+        None => Action::create(&wanted),
     };
-    Some(Plan::of([Action::create(&ConfigMap { metadata, data: Some(data), ..ConfigMap::default() })]))
+    Some(action.into())
 }
 
 fn of_config_map(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
@@ -64,22 +64,23 @@ mod tests {
     use expect_test::expect;
 
     use super::CONTROLLER;
-    use crate::testing::check;
+    use crate::testing::{check, check_lines};
 
     const NAMESPACE: &str = "{apiVersion: v1, kind: Namespace, metadata: {name: a}, status: {phase: Active}}";
 
     #[test]
     fn the_authority_is_published_and_repaired() {
         let with = |data: &str| {
-            let metadata = "metadata: {name: kube-root-ca.crt, namespace: a}";
+            let metadata =
+                "metadata: {name: kube-root-ca.crt, namespace: a, annotations: {kubernetes.io/description: CA}}";
             format!("{NAMESPACE}\n---\n{{apiVersion: v1, kind: ConfigMap, {metadata}, data: {data}}}")
         };
         check(
             &CONTROLLER,
             "namespaces a",
-            &with("{ca.crt: other}"),
+            &with("{ca.crt: other, extra: x}"),
             expect![[r#"
-            patch configmaps a/kube-root-ca.crt {"data":{"ca.crt":"PEM"}}
+            patch configmaps a/kube-root-ca.crt {"data":{"ca.crt":"PEM","extra":null},"metadata":{"resourceVersion":"10"}}
         "#]],
         );
         check(
@@ -90,5 +91,8 @@ mod tests {
             nothing to do
         "#]],
         );
+
+        let undescribed = with("{ca.crt: PEM}").replace("description: CA", "description: ''");
+        check_lines(&CONTROLLER, "namespaces a", &[undescribed], &["patch configmaps…Contains the certificate"]);
     }
 }
