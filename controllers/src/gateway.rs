@@ -35,6 +35,7 @@ use crate::ingress::manifests::{MANAGED_BY_LABEL, NODES_ANNOTATION, Spec};
 use crate::ingress::proxy::{Proxy, changes_release, deletion, event_subject};
 use crate::ingress::references::{CachedCluster, touched_terms};
 use crate::meta::{at_revision, fnv1a};
+use crate::shared::refusals;
 
 /// The resources of queue keys. Requests use the version that is served.
 const GATEWAYS: Resource = Resource::new(GROUP, "v1", "gateways");
@@ -271,7 +272,7 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Option<Plan> {
     if item.resource == GATEWAY_CLASSES {
         reconcile_class(context.caches, &item.key, &now)
     } else if item.resource == LISTENER_SETS {
-        reconcile_listener_set(context.caches, &item.key, &now)
+        reconcile_listener_set(context, &item.key, &now)
     } else {
         reconcile_gateway(context, &item.key, &now)
     }
@@ -281,6 +282,16 @@ fn status_patch(resource: &Resource, metadata: &Metadata, status: &Value) -> Pla
     let patch = at_revision(json!({"status": status}), metadata.resource_version.as_deref());
     let key = Key::new(metadata.namespace.as_str(), metadata.name.as_str());
     Action::patch_status(resource.clone(), key, patch).into()
+}
+
+/// The status writes of one plan. They begin at a random one, so that those that are refused do not always take the others' place.
+fn batch(context: &Context<'_>, mut requests: Vec<PlannedRequest>) -> Vec<PlannedRequest> {
+    if requests.len() > STATUSES_PER_PLAN {
+        let first = usize::try_from(context.seed).unwrap_or_default() % requests.len();
+        requests.rotate_left(first);
+        requests.truncate(STATUSES_PER_PLAN);
+    }
+    requests
 }
 
 fn reconcile_class(caches: &Caches, key: &Key, now: &str) -> Option<Plan> {
@@ -340,9 +351,8 @@ impl<T: DeserializeOwned> Objects<T> {
         statuses: impl Iterator<Item = Option<Value>>,
     ) -> Vec<PlannedRequest> {
         let all = self.objects.iter().zip(&self.resources).zip(statuses);
-        let requests =
-            all.filter_map(|((object, resource), status)| Some(status_patch(resource, metadata(object), &status?)));
-        requests.take(STATUSES_PER_PLAN).collect()
+        all.filter_map(|((object, resource), status)| Some(status_patch(resource, metadata(object), &status?)))
+            .collect()
     }
 }
 
@@ -409,7 +419,8 @@ pub(crate) fn proxy_of(caches: &Caches, gateway: &Key) -> Option<Key> {
 }
 
 /// Takes back the statuses of a ListenerSet and its routes, unless its Gateway keeps them.
-fn reconcile_listener_set(caches: &Caches, key: &Key, now: &str) -> Option<Plan> {
+fn reconcile_listener_set(context: &Context<'_>, key: &Key, now: &str) -> Option<Plan> {
+    let caches = context.caches;
     let entry = find(caches, &LISTENER_SETS.plural, key).map(|(_, entry)| entry);
     let sets = Objects::<ListenerSet>::of(caches, &LISTENER_SETS.plural, entry);
     let parent = sets.objects.first().and_then(ListenerSet::parent);
@@ -420,7 +431,7 @@ fn reconcile_listener_set(caches: &Caches, key: &Key, now: &str) -> Option<Plan>
     let own = Reference { kind: "ListenerSet", namespace: key.namespace.to_string(), name: key.name.to_string() };
     let mut requests = routes.statuses(routes.objects.iter().map(|route| api::detached_from(route, own.clone())));
     requests.extend(sets.patches(|set| &set.metadata, sets.objects.iter().map(|set| set.detached(now))));
-    Some(Plan::of(requests))
+    Some(Plan::of(batch(context, requests)))
 }
 
 fn reconcile_gateway(context: &Context<'_>, key: &Key, now: &str) -> Option<Plan> {
@@ -429,12 +440,12 @@ fn reconcile_gateway(context: &Context<'_>, key: &Key, now: &str) -> Option<Plan
     let attached = Attached::to(caches, key);
     // Without a Gateway, the proxy is left to the garbage collector, which has the store confirm that its owner is gone.
     let Some((resource, entry)) = find(caches, &GATEWAYS.plural, key) else {
-        return is_absent(caches, &GATEWAYS.plural, key).then(|| detach(Plan::default(), key, &attached));
+        return is_absent(caches, &GATEWAYS.plural, key).then(|| detach(context, Plan::default(), key, &attached));
     };
     let mut plan = Plan::default();
     if entry.object.header().deleting {
         plan.together(proxy.removal());
-        return Some(detach(plan, key, &attached));
+        return Some(detach(context, plan, key, &attached));
     }
 
     let gateway: Gateway = entry.decode().ok()?;
@@ -457,10 +468,10 @@ fn reconcile_gateway(context: &Context<'_>, key: &Key, now: &str) -> Option<Plan
         None if gateway.class() == CLASS => return None,
         None => {
             plan.together(report("the GatewayClass does not exist"));
-            proxy.retire(&mut plan);
+            plan.together([proxy.retirement()]);
         }
     }
-    Some(detach(plan, key, &attached))
+    Some(detach(context, plan, key, &attached))
 }
 
 /// The write that tells why a Gateway is no longer served, unless its status says so already.
@@ -475,11 +486,13 @@ fn unserved_status(resource: &Resource, gateway: &Gateway, now: &str, why: &str)
 }
 
 /// Ends a plan with the removal of a Gateway from the statuses of routes and policies.
-fn detach(mut plan: Plan, gateway: &Key, attached: &Attached) -> Plan {
+fn detach(context: &Context<'_>, mut plan: Plan, gateway: &Key, attached: &Attached) -> Plan {
     let Attached { routes, policies, .. } = attached;
     let parents = routes.objects.iter().map(|route| api::detached(route, &gateway.namespace, &gateway.name));
     let ancestors = policies.objects.iter().map(|policy| policy.detached(&gateway.namespace, &gateway.name));
-    plan.together(routes.statuses(parents).into_iter().chain(policies.statuses(ancestors)));
+    let mut requests = routes.statuses(parents);
+    requests.extend(policies.statuses(ancestors));
+    plan.together(batch(context, requests));
     plan
 }
 
@@ -503,17 +516,23 @@ fn serve(
     let mut output = translate(&state);
     let mut plan = Plan::default();
     if output.ports.is_empty() && output.udp_ports.is_empty() {
-        proxy.retire(&mut plan);
+        plan.branch(proxy.retirement());
     } else {
         let about = event_subject(&resource.api_version(), "Gateway", &gateway.metadata);
         let spec = spec(proxy, resource, gateway, class, &output);
-        if let Err(why) = proxy.ensure(&mut plan, &spec, std::mem::take(&mut output.configuration), Some(&about)) {
+        let obstacle = match proxy.ensure(&spec, std::mem::take(&mut output.configuration), Some(&about)) {
+            Ok(writes) => refusals::attempt(context, &mut plan, writes)
+                .map(|refusal| format!("the proxy cannot be deployed: {refusal}")),
+            Err(why) => Some(why),
+        };
+        if let Some(why) = obstacle {
             output = translate(&ProxyState { why_unavailable: Some(why), ..state });
         }
     }
     let mut requests = routes.statuses(output.route_parents);
     requests.extend(sets.patches(|set| &set.metadata, output.set_statuses.into_iter()));
     requests.extend(policies.statuses(output.policy_ancestors));
+    let mut requests = batch(context, requests);
     let [new, old] = [&output.status, &gateway.status]
         .map(GatewayStatus::of)
         .map(|it| [it.addresses(), it.attached_listener_sets(), *it.conditions(), *it.listeners()]);
@@ -522,7 +541,7 @@ fn serve(
         GatewayStatus::edit(&mut output.status).attached_listener_sets().make_json();
         requests.push(status_patch(resource, &gateway.metadata, &output.status));
     }
-    plan.independent(Plan::of(requests));
+    plan.together(requests);
     plan
 }
 
@@ -549,16 +568,4 @@ fn spec(proxy: &Proxy<'_>, resource: &Resource, gateway: &Gateway, class: &Gatew
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::testing::{caches, plan_for};
-
-    #[test]
-    fn a_gateway_that_the_caches_lack_does_not_lose_its_proxy() {
-        let metadata = "namespace: a, name: gw-kontiki, labels: {kontiki.io/proxy: gw-kontiki}";
-        let without_gateways = caches(&format!("{{kind: Service, metadata: {{{metadata}}}}}"));
-        // These caches know no kind of Gateway API, and the controller takes any other item for a Gateway.
-        let plan = plan_for(&without_gateways, &CONTROLLER, "services a/gw");
-        assert!(plan.steps.is_empty() && plan.wake_after.is_none(), "{plan}");
-    }
-}
+mod tests;

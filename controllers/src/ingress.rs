@@ -3,13 +3,17 @@
 //! The shared proxy exists while an Ingress uses it, or while it has an operator's changes. That of a separate class exists as long
 //! as the class, which owns it, so that it keeps its address. One item reconciles all proxies, since they share the claims.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::repeat;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use ::ingress::route_table::parts::Kind;
 use ::ingress::translation::Metadata;
-use ::ingress::translation::ingress::{Claims, HTTP_PORT, HTTPS_PORT, Ingress, Translation, Warning, translate_some};
+use ::ingress::translation::ingress::{
+    Claims, Grants, HTTP_PORT, HTTPS_PORT, Ingress, Translation, Warning, translate_some,
+};
 use apimachinery::view::{self, View as _};
 use client::Key;
 use client::built_in::Component;
@@ -30,6 +34,7 @@ use crate::framework::caches::{Cached, Caches};
 use crate::framework::plan::{Action, Plan, PlannedRequest, warning};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch};
 use crate::meta::{Strings, at_revision, fnv1a};
+use crate::shared::refusals;
 
 pub(crate) mod challenges;
 pub(crate) mod class;
@@ -170,40 +175,58 @@ fn reconcile_proxies(context: &Context<'_>, classes: &Classes) -> Plan {
     }
     let cluster = CachedCluster::new(caches);
     let is_at = |proxy: &Key, ingress: &Ingress| classes.proxy_of(ingress).as_ref() == Some(proxy);
-    let translate =
-        |proxy: &Key| translate_some(&ingresses, &|it| is_at(proxy, it), &cluster, &record.claims, context.now);
-    let translation = translate(&shared.key);
-    let complaint =
-        newest(ingresses.iter()).map(|about| warning(&about, "ProxyFailed", "The claims of hosts cannot be stored: "));
-    let complain = |request: PlannedRequest| {
-        // It may conflict with the write of that claim's status, and is then simply repeated.
-        let may_conflict = matches!(&request.action, Action::Patch { resource, .. } if *resource == HOST_CLAIMS);
-        PlannedRequest { on_failure: complaint.clone().filter(|_| !may_conflict), ..request }
+    let translate = |proxy: &Key, grants: Grants| {
+        translate_some(&ingresses, &|it| is_at(proxy, it), &cluster, &record.claims, grants, context.now)
     };
-    plan.slow_start(record.update(&translation.claims).into_iter().map(complain));
+
+    let mut translation = translate(&shared.key, Grants::New);
     if translation.claims.has_releases() {
         plan.wake(RELEASE_PERIOD);
     }
-    let user = newest(ingresses.iter().filter(|it| is_at(&shared.key, it)));
-    if user.is_some() || table.is_some() || is_edited {
-        serve(&mut plan, context, &spec(classes, None), translation, user.as_ref());
-    } else {
-        plan.together(shared.removal());
+    let writes = store_claims(record.update(&translation.claims), &ingresses);
+    let grants = refusals::attempt(context, &mut plan, writes).map_or(Grants::New, |_| Grants::Recorded);
+    if grants == Grants::Recorded {
+        translation = translate(&shared.key, grants);
     }
+
+    let user = newest(ingresses.iter().filter(|it| is_at(&shared.key, it)));
+    let mut of_shared = if user.is_some() || table.is_some() || is_edited {
+        serve(context, &spec(classes, None), translation, user.as_ref())
+    } else {
+        Plan::of(shared.removal())
+    };
     // Once the table is empty, its age is the time for which the proxy has been unused.
-    if let Some(table) = table.filter(|_| user.is_none() && !is_edited && plan.steps.is_empty()) {
+    if let Some(table) = table.filter(|_| user.is_none() && !is_edited && of_shared.steps.is_empty()) {
         let unused = context.elapsed_since(table.received);
         match UNUSED_FOR.checked_sub(unused).filter(|left| !left.is_zero()) {
-            Some(left) => plan.wake(left),
-            None => plan.together(shared.removal()),
+            Some(left) => of_shared.wake(left),
+            None => of_shared.together(shared.removal()),
         }
     }
+    plan.branch(of_shared);
+
     for class in classes.separate() {
         let spec = spec(classes, Some(class));
         let user = newest(ingresses.iter().filter(|it| is_at(&spec.key, it)));
-        serve(&mut plan, context, &spec, translate(&spec.key), user.as_ref());
+        plan.branch(serve(context, &spec, translate(&spec.key, grants), user.as_ref()));
     }
     plan
+}
+
+/// A refused claim is reported to an Ingress that names its host. A patch may only have met the write of the claim's status.
+fn store_claims(mut requests: Vec<PlannedRequest>, ingresses: &[Ingress]) -> Plan {
+    let claimants = LazyCell::new(|| {
+        let claims = ingresses.iter().flat_map(|ingress| ingress.subjects().into_iter().zip(repeat(&ingress.metadata)));
+        BTreeMap::from_iter(claims.map(|(claim, ingress)| (claim.object_name(), ingress)))
+    });
+    for request in &mut requests {
+        if let Action::Create { body, .. } = &request.action
+            && let Some(ingress) = claimants.get(view::metadata(body).name())
+        {
+            request.on_failure = Some(warning(&subject(ingress), "ProxyFailed", "A HostClaim cannot be created: "));
+        }
+    }
+    Plan::of(requests)
 }
 
 /// The Ingress that hears of a failure.
@@ -232,17 +255,17 @@ fn spec(classes: &Classes, separate: Option<&Class>) -> Spec {
     }
 }
 
-fn serve(
-    plan: &mut Plan,
-    context: &Context<'_>,
-    spec: &Spec,
-    translation: Translation<'_>,
-    about: Option<&ObjectReference>,
-) {
+fn serve(context: &Context<'_>, spec: &Spec, translation: Translation<'_>, about: Option<&ObjectReference>) -> Plan {
     let proxy = Proxy { caches: context.caches, key: spec.key.clone() };
-    match proxy.ensure(plan, spec, translation.configuration, about) {
-        Ok(()) => report(plan, context, &proxy, &translation.warnings),
-        Err(why) => plan.events.extend(about.map(|about| warning(about, "ProxyFailed", format!("Not served: {why}")))),
+    match proxy.ensure(spec, translation.configuration, about) {
+        Ok(mut plan) => {
+            report(&mut plan, context, &proxy, &translation.warnings);
+            plan
+        }
+        Err(why) => {
+            let event = about.map(|about| warning(about, "ProxyFailed", format!("Not served: {why}")));
+            Plan { events: Vec::from_iter(event), ..Plan::default() }
+        }
     }
 }
 
@@ -270,7 +293,7 @@ fn report(plan: &mut Plan, context: &Context<'_>, proxy: &Proxy<'_>, warnings: &
     let new = hashes.join(" ");
     if new != old {
         let patch = json!({"metadata": {"annotations": {REPORTED: new}}});
-        plan.request(Action::patch(SECRETS, proxy.secret_key(Kind::Routes, 0), patch));
+        plan.independent(Action::patch(SECRETS, proxy.secret_key(Kind::Routes, 0), patch));
     }
     if !warnings.is_empty() {
         plan.wake(Duration::from_secs(REPORT_PERIOD_SECONDS - seconds % REPORT_PERIOD_SECONDS));

@@ -38,12 +38,22 @@ pub(crate) fn check_failed(
     controller: &Controller,
     item: &str,
     given: &str,
-    (verb, resource, message): (Verb, Resource, &str),
+    refused: (Verb, Resource, &str),
     expect: Expect,
 ) {
+    expect.assert_eq(&plan_failed(&caches(given), controller, item, refused).to_string());
+}
+
+/// What a controller plans when a write of the last plan was forbidden.
+pub(crate) fn plan_failed(
+    caches: &Caches,
+    controller: &Controller,
+    item: &str,
+    (verb, resource, message): (Verb, Resource, &str),
+) -> Plan {
     let mut failures = Failures::default();
     failures.add(Some((verb, resource)), Failure { reason: "Forbidden".to_owned(), message: message.to_owned() });
-    expect.assert_eq(&plan(0, controller, item, given, failures));
+    reconcile(0, controller, item, caches, failures)
 }
 
 /// The plan, apart from its timer, has one line for each of `lines`, with all the parts that `…` separates.
@@ -207,6 +217,19 @@ pub(crate) fn caches(given: &str) -> Caches {
         see(&caches, value);
     }
     caches
+}
+
+/// Discovery finds a resource, and its cache sees these objects.
+pub(crate) fn see_served(caches: &Caches, resource: &Resource, objects: impl IntoIterator<Item = Value>) {
+    let mut served = caches.served();
+    served.push(Served { resource: resource.clone(), kind: String::new(), namespaced: true, deletable: true });
+    caches.set_served(served);
+
+    let stored = objects.into_iter().map(|mut object| {
+        object["metadata"]["resourceVersion"] = "10".into();
+        Arc::new(stored_object(&object.to_string()).unwrap())
+    });
+    caches.of(resource).apply(SourceEvent::Reset(stored.collect(), 10));
 }
 
 /// The cache of its kind sees an object.

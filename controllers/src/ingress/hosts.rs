@@ -1,7 +1,7 @@
 //! Stores which namespace claimed which host, so that the next leader decides as this one did.
 //!
 //! The claims are written before the table, and only those that have changed. A leader that dies between two writes has therefore
-//! served nothing that its successor does not know.
+//! served nothing that its successor does not know. While a claim is refused, the table goes by the stored claims only.
 
 use std::collections::BTreeMap;
 

@@ -125,20 +125,20 @@ impl Proxy<'_> {
         lacks_port || has_other_manager(&service) || has_other_manager(&self.own(&DEPLOYMENTS))
     }
 
-    /// Adds the steps that end its service for the time being: an edited proxy gets an empty table, and any other is removed.
-    pub(crate) fn retire(&self, plan: &mut Plan) {
+    /// Ends its service for the time being: an edited proxy gets an empty table, and any other is removed.
+    pub(crate) fn retirement(&self) -> Plan {
         if !self.is_edited() {
-            return plan.together(self.removal());
+            return Plan::of(self.removal());
         }
 
+        let mut plan = Plan::default();
         let has_own = |kind: &Kind| self.own_secret(*kind, 0).is_some();
         for kind in [Kind::Routes, Kind::Certificates].into_iter().filter(has_own) {
             let empty = Configuration::default().document(kind);
             // An empty table is never too large, and its Secret keeps the metadata that it has.
-            for requests in self.publish(&|name| json!({"name": name}), kind, &empty).unwrap_or_default() {
-                plan.together(requests);
-            }
+            plan.together(self.publish(&|name| json!({"name": name}), kind, &empty, None).ok());
         }
+        plan
     }
 
     /// Whether any of its objects is left.
@@ -169,14 +169,13 @@ impl Proxy<'_> {
         ProxyState { addresses: self.addresses(), why_no_address, why_unavailable }
     }
 
-    /// Adds the steps that make it match `spec` and serve `configuration`. Failures become Events on `about`.
+    /// Makes it match `spec` and serve `configuration`. Failures become Events on `about`.
     pub(crate) fn ensure(
         &self,
-        plan: &mut Plan,
         spec: &Spec,
         mut configuration: Configuration,
         about: Option<&ObjectReference>,
-    ) -> Result<(), String> {
+    ) -> Result<Plan, String> {
         if let Some((resource, entry)) = self.namesakes().into_iter().find(|(_, entry)| !self.owns(entry)) {
             let key = Key::of(&entry.object);
             return Err(format!(
@@ -184,25 +183,24 @@ impl Proxy<'_> {
             ));
         }
         super::challenges::add(self.caches, &self.key, &mut configuration);
-        let mut steps = Vec::new();
+        let complaint = about.map(|about| warning(about, "ProxyFailed", "The proxy cannot be deployed: "));
+
         // Certificates come first, so that a new host is never served with the default one.
+        let mut table = Plan::default();
         for kind in [Kind::Certificates, Kind::Routes] {
-            steps.extend(self.publish(&|name| spec.metadata(name), kind, &configuration.document(kind))?);
+            let document = configuration.document(kind);
+            table.together([self.publish(&|name| spec.metadata(name), kind, &document, complaint.as_ref())?]);
         }
+
         let deployment = self.own(&DEPLOYMENTS);
         let current = Deployment::of(&deployment).spec().template().metadata().annotations().get(RELEASE_ANNOTATION);
-        let workload = vec![spec.deployment(&release_for(self.caches, current)), spec.service()];
-        for objects in spec.access().into_iter().chain([workload]) {
-            steps.push(objects.into_iter().filter_map(|(resource, wanted)| self.apply(resource, wanted)).collect());
+        let running = vec![spec.deployment(&release_for(self.caches, current)), spec.service()];
+        let mut workload = Plan::default();
+        for objects in spec.access().into_iter().chain([running]) {
+            let requests = objects.into_iter().filter_map(|(resource, wanted)| self.apply(resource, wanted));
+            workload.together(requests.map(|request| PlannedRequest { on_failure: complaint.clone(), ..request }));
         }
-        let complaint: Option<Event> =
-            about.map(|about| warning(about, "ProxyFailed", "The proxy cannot be deployed: "));
-        for requests in steps {
-            plan.together(
-                requests.into_iter().map(|request| PlannedRequest { on_failure: complaint.clone(), ..request }),
-            );
-        }
-        Ok(())
+        Ok(Plan::of([table, workload]))
     }
 
     /// The parts of its table that exist, if the first does.
@@ -221,19 +219,21 @@ impl Proxy<'_> {
         Some(client::decode::decode(entry.object.json()).unwrap_or_default())
     }
 
-    /// The steps that write a document: the first part last, since proxies watch that one. Then surplus parts go.
+    /// Writes a document: the first part last, since proxies watch that one. Then surplus parts go.
     /// `metadata` gives that of the Secret with a name.
     fn publish(
         &self,
         metadata: &dyn Fn(&str) -> Value,
         kind: Kind,
         document: &Document,
-    ) -> Result<Vec<Vec<PlannedRequest>>, String> {
+        complaint: Option<&Event>,
+    ) -> Result<Plan, String> {
         let present: Vec<Option<Data>> = (0..PARTS_MAX)
             .map(|index| self.secret(kind, index).map(|secret| secret.data.unwrap_or_default()))
             .collect();
         let is_current = |index: usize| present[index].as_ref().is_some_and(|part| document.has_part(part));
-        let mut steps = Vec::new();
+        let mut plan = Plan::default();
+        let complaining = |request| PlannedRequest { on_failure: complaint.cloned(), ..request };
         let complete = present[0]
             .as_ref()
             .and_then(::ingress::route_table::parts::count)
@@ -245,18 +245,20 @@ impl Proxy<'_> {
             let mut writes = parts.iter().enumerate().map(|(index, data)| {
                 let key = self.secret_key(kind, index);
                 let body = json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata(&key.name), "data": data});
-                PlannedRequest::from(match present[index] {
+                complaining(PlannedRequest::from(match present[index] {
                     None => Action::Create { resource: SECRETS, body },
                     Some(_) => Action::patch(SECRETS, key, body),
-                })
+                }))
             });
-            let first: Vec<PlannedRequest> = writes.next().into_iter().collect();
-            steps.extend([writes.collect::<Vec<PlannedRequest>>(), first]);
+            let first = writes.next();
+            plan.together(writes);
+            plan.together(first);
             parts.len()
         };
         let surplus = (count..PARTS_MAX).filter_map(|index| self.own_secret(kind, index));
-        steps.push(surplus.map(|entry| deletion(&SECRETS, &entry, "its proxy's table has fewer parts")).collect());
-        Ok(steps)
+        let deletions = surplus.map(|entry| deletion(&SECRETS, &entry, "its proxy's table has fewer parts"));
+        plan.branch(Plan::of(deletions.map(complaining)));
+        Ok(plan)
     }
 
     fn apply(&self, resource: Resource, wanted: Value) -> Option<PlannedRequest> {

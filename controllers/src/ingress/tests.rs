@@ -3,7 +3,8 @@
 use expect_test::expect;
 
 use super::*;
-use crate::testing::{caches, check, check_after, plan_for, see};
+use crate::framework::Verb;
+use crate::testing::{caches, check, check_after, plan_failed, plan_for, see};
 
 mod host_claims;
 mod separate;
@@ -134,6 +135,20 @@ fn a_warning_is_reported_once_and_a_users_object_is_never_overwritten() {
     ];
     expected.assert_eq(&others.join("\n"));
     assert!(!claims.is_empty());
+}
+
+#[test]
+fn the_parts_of_a_proxy_wait_only_for_what_they_need() {
+    let broken = ingress("", "defaultBackend: {service: {name: gone, port: {number: 80}}}", "");
+    let surplus = "{kind: Secret, metadata: {namespace: kube-system, name: kontiki-ingress-certificates-1, \
+                   labels: {kontiki.io/proxy: kontiki-ingress}}}";
+    let plan = plan_for(&caches(&(own_class(DEFAULT) + &broken + surplus)), &CONTROLLER, TABLE);
+
+    let routes = "create secrets kube-system/kontiki-ingress-routes-0";
+    assert!(plan.despite("delete secrets").contains(routes));
+    assert!(plan.despite("create services").contains(REPORTED), "or each retry would repeat the warnings");
+    let without_certificates = plan.despite("create secrets kube-system/kontiki-ingress-certificates-0");
+    assert!(without_certificates.contains("create deployments") && !without_certificates.contains(routes));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use jiff::Timestamp;
 
 use self::annotations::{Authentication, Canary, Options};
 use self::certificates::Offer;
-pub use self::claims::Claims;
+pub use self::claims::{Claims, Grants};
 use self::claims::{Owners, default_backend_claim, host_claim};
 use self::fall_through::Rest;
 use self::https_redirect::HttpsRedirect;
@@ -61,7 +61,7 @@ pub struct Translation<'a> {
     pub configuration: Configuration,
     /// What the owners of the Ingresses should fix.
     pub warnings: Vec<Warning<'a>>,
-    /// The input of the next translation. It must be stored before the table is published.
+    /// The input of the next translation. With [`Grants::New`], it must be stored before the table is published.
     pub claims: Claims,
 }
 
@@ -72,7 +72,7 @@ pub fn translate<'a>(
     recorded: &Claims,
     now: Timestamp,
 ) -> Translation<'a> {
-    translate_some(ingresses, &|_| true, cluster, recorded, now)
+    translate_some(ingresses, &|_| true, cluster, recorded, Grants::New, now)
 }
 
 /// The same for a proxy that serves only some of them. The others add to the claims, but no route, endpoint or key to the table.
@@ -81,10 +81,16 @@ pub fn translate_some<'a>(
     is_served: &dyn Fn(&Ingress) -> bool,
     cluster: &dyn Cluster,
     recorded: &Claims,
+    grants: Grants,
     now: Timestamp,
 ) -> Translation<'a> {
     let all = bounds::with_options(ingresses);
-    let owners = Owners::settle(recorded, &all, now);
+    let mut owners = Owners::settle(recorded, &all, now);
+    let claims = owners.claims.clone();
+    if grants == Grants::Recorded {
+        owners.claims.limit_to(recorded);
+    }
+
     let served: Vec<_> = all.iter().filter(|(ingress, _)| is_served(ingress)).collect();
     let build = |budget: &mut Budget| {
         // A host without rules must not be left to the rules of other namespaces.
@@ -105,7 +111,7 @@ pub fn translate_some<'a>(
         builder.finish()
     };
     let (configuration, warnings) = budget::fit(build, |(configuration, _)| configuration);
-    Translation { configuration, warnings, claims: owners.claims }
+    Translation { configuration, warnings, claims }
 }
 
 /// The place of a path among those of a host. The smallest is tried first.

@@ -2,6 +2,7 @@
 
 use ::ingress::route_table::parts::{self, Data};
 use client::Resource;
+use client::event_recorder::Event;
 
 use super::*;
 
@@ -61,9 +62,34 @@ impl Cluster {
 
     /// Makes at most so many writes of one plan, and returns their number.
     fn reconcile(&mut self, item: &str, writes: usize) -> usize {
-        let requests = plan_for(&self.caches(), &CONTROLLER, item).into_requests();
+        self.apply(plan_for(&self.caches(), &CONTROLLER, item).into_requests().take(writes))
+    }
+
+    /// Reconciles after a write of a HostClaim was refused, and refuses it again.
+    fn reconcile_refusing(&mut self, verb: Verb, host: &str) -> Vec<Event> {
+        let refused = format!("hostclaims.kontiki.io {host}");
+        let first = plan_for(&self.caches(), &CONTROLLER, TABLE);
+        assert!(!first.despite(&refused).contains("secrets"), "a table with the new claims needs them stored");
+
+        let mut plan = plan_failed(&self.caches(), &CONTROLLER, TABLE, (verb, HOST_CLAIMS, "denied"));
+        let accepted = plan.despite(&refused);
+        let mut events = std::mem::take(&mut plan.events);
+        let (sent, failed): (Vec<_>, Vec<_>) =
+            plan.into_requests().partition(|request| accepted.contains(&request.action.to_string()));
+        events.extend(failed.into_iter().filter_map(|request| request.on_failure));
+        self.apply(sent);
+        events
+    }
+
+    fn add_site(&mut self, namespace: &str, host: &str) {
+        let rule = json!({"host": host, "http": {"paths": [{"path": "/", "pathType": "Prefix", "backend": {}}]}});
+        let metadata = json!({"namespace": namespace, "name": "site"});
+        self.put(&INGRESSES, json!({"kind": "Ingress", "metadata": metadata, "spec": {"rules": [rule]}}));
+    }
+
+    fn apply(&mut self, requests: impl IntoIterator<Item = PlannedRequest>) -> usize {
         let mut count = 0;
-        for request in requests.take(writes) {
+        for request in requests {
             match request.action {
                 Action::Create { resource, body } => self.put(&resource, body),
                 Action::Patch { resource, key, patch, .. } => {
@@ -130,4 +156,36 @@ fn a_claim_under_another_name_is_ignored_and_says_so() {
     cluster.settle();
     assert_eq!(cluster.served(), before);
     assert!(cluster.ready("a").starts_with("False This claim is ignored, since that for a.test has the name a.test"));
+}
+
+#[test]
+fn a_refused_claim_keeps_only_its_own_host_out_of_the_table() {
+    let mut cluster = Cluster::new();
+    cluster.add_site("denied", "c.test");
+    cluster.add_site("other", "d.test");
+
+    let events = cluster.reconcile_refusing(Verb::Create, "c.test");
+    let told: Vec<&Event> = events.iter().filter(|it| it.about.namespace.as_deref() == Some("denied")).collect();
+    assert!(told.iter().any(|event| event.reason == "ProxyFailed"));
+    assert!(told.iter().any(|event| event.message == "Host c.test is not served until its HostClaim can be written"));
+
+    cluster.reconcile_refusing(Verb::Create, "c.test");
+    let served = cluster.served().concat();
+    assert!(served.contains("Ingress/other/site") && served.contains("Ingress/shop/web"), "{served}");
+    assert!(!served.contains("c.test"), "{served}");
+
+    cluster.settle();
+    assert!(cluster.served().concat().contains("Ingress/denied/site"));
+}
+
+#[test]
+fn a_host_changes_hands_only_once_that_is_stored() {
+    let mut cluster = Cluster::new();
+    cluster.get("ingresses shop/web")["spec"]["rules"].as_array_mut().unwrap().remove(0);
+    cluster.get("hostclaims a.test")["spec"]["claimants"][0]["unusedSince"] = "2026-01-01T00:00:00Z".into();
+
+    cluster.reconcile_refusing(Verb::Update, "a.test");
+    assert!(!cluster.served().concat().contains("a.test"), "{:?}", cluster.served());
+    cluster.settle();
+    assert_eq!(cluster.served()[0], r#"{"Exact":"a.test"} ["Ingress/late/web"]"#);
 }

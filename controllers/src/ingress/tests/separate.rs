@@ -95,3 +95,10 @@ fn a_proxy_is_created_for_the_nodes_that_its_class_names() {
         assert_eq!(pod["nodeSelector"], json!({format!("node-restriction.kubernetes.io/{name}"): "true"}), "{proxy}");
     }
 }
+
+#[test]
+fn a_refused_proxy_holds_up_no_other() {
+    let given = own_class(DEFAULT) + &class("lan", SEPARATE_CONTROLLER, "") + &site("a", "kontiki", "a.test");
+    let plan = plan_for(&caches(&given), &CONTROLLER, TABLE);
+    assert!(plan.despite("services kube-system/kontiki-ingress ").contains("kontiki-ingress-lan-routes-0"));
+}

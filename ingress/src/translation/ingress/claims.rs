@@ -26,6 +26,15 @@ const CLAIMANT_BYTES: usize = 16;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Claims(pub(crate) BTreeMap<Subject, Vec<Claimant>>);
 
+/// Which claims a table goes by.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Grants {
+    /// Those that its translation returns.
+    New,
+    /// The same, as far as they are recorded already. Such a table can be published although a HostClaim is refused.
+    Recorded,
+}
+
 impl Claims {
     /// The claims in those of these objects that have the right name.
     pub fn of_objects<'a>(objects: impl IntoIterator<Item = &'a HostClaim>) -> Self {
@@ -71,6 +80,15 @@ impl Claims {
     pub(crate) fn push(&mut self, name: &Subject, claimant: Claimant) {
         if self.find(name, &claimant.namespace).is_none() {
             self.0.entry(name.clone()).or_default().push(claimant);
+        }
+    }
+
+    /// Takes back every right that `recorded` does not give. What has been withdrawn since stays withdrawn.
+    pub(super) fn limit_to(&mut self, recorded: &Self) {
+        for (name, claimants) in &mut self.0 {
+            for claimant in claimants.iter_mut().filter(|claimant| claimant.role != Role::Waiting) {
+                claimant.role = recorded.find(name, &claimant.namespace).map_or(Role::Waiting, |it| it.role);
+            }
         }
     }
 
@@ -271,14 +289,16 @@ impl<'a> Owners<'a> {
 
     /// Why a namespace may not serve a name.
     pub(super) fn refusal(&self, name: &Subject, namespace: &str) -> String {
-        let wildcard = self.held_wildcard(name);
+        let wildcard = self.held_wildcard(name).filter(|wildcard| !self.permits(wildcard, namespace));
+        let is_claimant = self.claims.find(name, namespace).is_some();
         let over = wildcard.as_ref().and_then(|wildcard| Some((wildcard, self.holder(wildcard)?)));
         let fact = match (name.host.as_str(), self.holder(name), over) {
             ("*", Some(holder), _) => format!("Rules without a host belong to namespace {holder}, which had one first"),
             (_, Some(holder), _) => format!("Host {name} belongs to namespace {holder}, which claimed it first"),
-            (_, None, Some((wildcard, holder))) if self.claims.find(name, namespace).is_some() => {
+            (_, None, Some((wildcard, holder))) if is_claimant => {
                 format!("Host {name} is part of {wildcard}, which belongs to namespace {holder}")
             }
+            _ if is_claimant => return format!("Host {name} is not served until its HostClaim can be written"),
             _ => return format!("Host {name} is not served: namespace {namespace} has too many hosts; remove some"),
         };
         format!(

@@ -86,7 +86,7 @@ async fn a_proxy_has_neither_routes_nor_keys_of_another_class() {
     ] {
         let is_served = |it: &Ingress| it.metadata.name == name;
         let Translation { configuration, .. } =
-            translate_some(&ingresses, &is_served, &given, &Claims::default(), Timestamp::UNIX_EPOCH);
+            translate_some(&ingresses, &is_served, &given, &Claims::default(), Grants::New, Timestamp::UNIX_EPOCH);
         assert_eq!(json!(configuration.credentials).to_string().contains("PRIVATE KEY"), has_key);
         Served::new(&configuration).await.expect(cases).await;
     }
