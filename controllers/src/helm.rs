@@ -17,7 +17,7 @@ use crate::framework::caches::resources::{
 };
 use crate::framework::caches::{Cached, Caches, decode_as, mentions};
 use crate::framework::plan::{Action, Plan, PlannedRequest, normal, warning};
-use crate::framework::{Context, Controller, Item, Occurrence, Verb, Waker, Watch};
+use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch};
 use crate::meta;
 
 mod definitions;
@@ -191,7 +191,7 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Plan {
     }
     let parts = Parts::new(caches, options, &item.key);
     let Some(entry) = caches.get(&CHARTS, &item.key) else {
-        parts.remove(&mut plan);
+        plan = parts.removal();
         if !caches.is_disabled(Component::Helm)
             && let Some(config) = caches.typed_as::<Chart>(&CONFIGS, &item.key)
         {
@@ -201,7 +201,7 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Plan {
     };
     let Some(chart) = decode_as::<Chart>(&CHARTS, &entry) else { return plan };
     if is_left_alone(caches, &chart) {
-        parts.remove(&mut plan);
+        plan = parts.removal();
         if chart.has_finalizer() {
             plan.request(chart.mark(None));
         }
@@ -211,7 +211,7 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Plan {
         Ok(run) => advance(context, &mut plan, &chart, &parts, &run),
         Err(refusal) => {
             if !parts.has_running_job() {
-                parts.withdraw(&mut plan);
+                plan.branch(parts.withdrawal());
             }
             plan.wake(RECHECK);
             Some(State::Failed(status::REFUSED, refusal))
@@ -228,20 +228,21 @@ fn advance(context: &Context<'_>, plan: &mut Plan, chart: &Chart, parts: &Parts<
     let is_marked =
         chart.has_finalizer() && chart.annotation(MANAGED_BY).is_some() && chart.annotation(RELEASE).is_some();
     if !is_marked {
-        plan.request(chart.mark(Some(&format!("{}/{}", run.namespace, run.driver))));
-        return None;
+        let mark = chart.mark(Some(&format!("{}/{}", run.namespace, run.driver)));
+        return status::attempt(context, plan, mark.into());
     }
     let retry = retries::of_chart(chart, run);
     // Between two attempts, the chart keeps the message of the last.
     let between =
         || status::known_failure(chart).filter(|_| retry > 0).map(|it| State::Failed(status::HELM_FAILED, it));
-    if parts.stop_other_jobs(plan, run, retry) {
-        return Some(between().unwrap_or(State::Running));
+    let mut writes = Plan::default();
+    if parts.stop_other_jobs(&mut writes, run, retry) {
+        return Some(status::attempt(context, plan, writes).or_else(between).unwrap_or(State::Running));
     }
     let Some(job) = parts.job(run.operation) else {
-        parts.provide(plan, run);
+        parts.provide(&mut writes, run);
         let create = PlannedRequest::from(Action::Create { resource: JOBS, body: job::manifest(parts, run, retry) });
-        plan.request(if parts.is_kept_from_masters() {
+        writes.request(if parts.is_kept_from_masters() {
             let about = chart.about();
             let message = "Any worker may run Helm as cluster-admin, since all nodes of the control plane have a taint of \
                            yours: remove it from one, or give the control plane's label to a worker that you trust";
@@ -249,30 +250,27 @@ fn advance(context: &Context<'_>, plan: &mut Plan, chart: &Chart, parts: &Parts<
         } else {
             create
         });
-        return Some(
-            status::of_creation(context.last_failures.of(Verb::Create, &JOBS))
-                .or_else(between)
-                .unwrap_or(State::Running),
-        );
+        return Some(status::attempt(context, plan, writes).or_else(between).unwrap_or(State::Running));
     };
     match Progress::of(&job) {
         Progress::Running => {
-            parts.provide(plan, run);
+            parts.provide(&mut writes, run);
             let failure = status::failure(context.caches, chart, parts, run, &job);
-            Some(failure.map_or(State::Running, |(reason, message)| State::Failed(reason, message)))
+            let state = failure.map_or(State::Running, |(reason, message)| State::Failed(reason, message));
+            Some(status::attempt(context, plan, writes).unwrap_or(state))
         }
         Progress::Failed => {
-            parts.withdraw(plan);
+            plan.branch(parts.withdrawal());
             Some(after_failure(context, plan, chart, parts, run, &job))
         }
         Progress::Complete if run.operation == Operation::Delete => {
             let about = chart.about();
-            parts.withdraw(plan);
+            plan.together([parts.withdrawal()]);
             plan.request(chart.mark(None).say(normal(&about, "Uninstalled", "Helm has uninstalled the release")));
             None
         }
         Progress::Complete => {
-            parts.withdraw(plan);
+            plan.branch(parts.withdrawal());
             retries::record(plan, chart, run, None);
             Some(State::Installed)
         }
@@ -302,3 +300,6 @@ fn after_failure(
     }
     State::Failed(status::HELM_FAILED, message)
 }
+
+#[cfg(test)]
+mod tests;

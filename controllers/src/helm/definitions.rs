@@ -20,10 +20,10 @@ pub(super) fn create_missing(caches: &Caches) -> Plan {
     let is_wanted = |resource: &Resource| !caches.is_disabled(Component::Helm) && find(caches, resource).is_none();
     if is_wanted(&CONFIGS) {
         let version = json!({"schema": {"openAPIV3Schema": object(&[("spec", object(&shared_fields()))])}});
-        plan.request(creation(&CONFIGS, "HelmChartConfig", "hcc", version));
+        plan.independent(creation(&CONFIGS, "HelmChartConfig", "hcc", version));
     }
     if is_wanted(&CHARTS) {
-        plan.request(creation(&CHARTS, "HelmChart", "hc", chart_version()));
+        plan.independent(creation(&CHARTS, "HelmChart", "hc", chart_version()));
     }
     plan
 }

@@ -177,12 +177,11 @@ impl<'a> Parts<'a> {
     }
 
     /// A Job goes after its pods, so that two runs never overlap.
-    fn delete(&self, plan: &mut Plan, place: Place) {
-        if let Some(entry) = self.own(&place).filter(|entry| !entry.object.header().deleting) {
-            let propagation = if place.0 == JOBS { Propagation::Foreground } else { Propagation::Background };
-            let reason = format!("HelmChart {} does not need it", self.chart);
-            plan.request(Deletion::new(place.0, &*entry.object, reason).with_propagation(propagation));
-        }
+    fn deletion(&self, place: Place) -> Option<Deletion> {
+        let entry = self.own(&place).filter(|entry| !entry.object.header().deleting)?;
+        let propagation = if place.0 == JOBS { Propagation::Foreground } else { Propagation::Background };
+        let reason = format!("HelmChart {} does not need it", self.chart);
+        Some(Deletion::new(place.0, &*entry.object, reason).with_propagation(propagation))
     }
 
     /// Deletes the Jobs that are not for this run and this attempt. True while there are any.
@@ -201,7 +200,7 @@ impl<'a> Parts<'a> {
                 && has_annotation(&job, HASH, &run.hash())
                 && (has_annotation(&job, IMAGE, &self.image(run)) || progress == Progress::Complete);
             if !is_current {
-                self.delete(plan, self.job_place(operation));
+                plan.together(self.deletion(self.job_place(operation)));
                 has_others = true;
             }
         }
@@ -211,9 +210,9 @@ impl<'a> Parts<'a> {
     /// Creates what the Job needs.
     pub(super) fn provide(&self, plan: &mut Plan, run: &Run) {
         let is_admin = self.is_admin();
-        self.delete(plan, self.binding(!is_admin));
+        plan.together(self.deletion(self.binding(!is_admin)));
         if !self.own(&self.secret()).is_some_and(|secret| has_annotation(&secret, HASH, &run.hash())) {
-            self.delete(plan, self.secret());
+            plan.together(self.deletion(self.secret()));
             let data: Map<String, Value> =
                 run.files.iter().map(|(name, content)| (file_key(run, name), json!(content))).collect();
             if !data.is_empty() {
@@ -235,17 +234,15 @@ impl<'a> Parts<'a> {
     }
 
     /// Deletes the rights and the files, which only a running Job needs.
-    pub(super) fn withdraw(&self, plan: &mut Plan) {
-        for place in [self.binding(true), self.binding(false), self.secret()] {
-            self.delete(plan, place);
-        }
+    pub(super) fn withdrawal(&self) -> Plan {
+        let places = [self.binding(true), self.binding(false), self.secret()];
+        Plan::of(places.into_iter().filter_map(|place| self.deletion(place)))
     }
 
     /// Deletes everything.
-    pub(super) fn remove(&self, plan: &mut Plan) {
-        self.withdraw(plan);
-        for place in OPERATIONS.map(|operation| self.job_place(operation)).into_iter().chain([self.account()]) {
-            self.delete(plan, place);
-        }
+    pub(super) fn removal(&self) -> Plan {
+        let places = OPERATIONS.map(|operation| self.job_place(operation)).into_iter().chain([self.account()]);
+        let others = Plan::of(places.filter_map(|place| self.deletion(place)));
+        Plan::of([self.withdrawal(), others])
     }
 }

@@ -50,7 +50,7 @@ pub(super) fn record(plan: &mut Plan, chart: &Chart, run: &Run, retry: Option<u3
     let value = retry.map(|retry| format!("{}{retry}", prefix(run)));
     if chart.annotation(ANNOTATION) != value.as_deref() {
         let patch = json!({"metadata": {"annotations": {ANNOTATION: value}}});
-        plan.request(Action::patch(CHARTS, chart.key(), patch));
+        plan.independent(Action::patch(CHARTS, chart.key(), patch));
     }
 }
 

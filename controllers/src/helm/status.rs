@@ -11,11 +11,12 @@ use serde_json::{Value, json};
 use super::parts::Parts;
 use super::run::{Operation, Run};
 use super::{CHARTS, CONFIGS, Chart};
-use crate::framework::Failure;
+use crate::framework::Context;
 use crate::framework::caches::resources::PODS;
 use crate::framework::caches::{Cached, Caches};
-use crate::framework::plan::{Action, Plan, normal, warning};
+use crate::framework::plan::{Action, Plan, PlannedRequest, normal};
 use crate::meta::reference_as;
+use crate::shared::refusals;
 
 pub(super) const REFUSED: &str = "Refused";
 /// The chart has used up `backOffLimit`.
@@ -43,11 +44,10 @@ pub(super) enum State {
     Failed(&'static str, String),
 }
 
-/// The state of a chart whose Job could not be created.
-pub(super) fn of_creation(last_failure: Option<&Failure>) -> Option<State> {
-    let lasting = ["BadRequest", "Forbidden", "InternalError", "Invalid", "RequestEntityTooLarge"];
-    let failure = last_failure.filter(|failure| lasting.contains(&failure.reason.as_str()))?;
-    Some(State::Failed("FailedCreate", shorten(&failure.message)))
+/// Plans writes that the chart's Job needs. Returns the chart's state if they are refused; any other state waits for them.
+pub(super) fn attempt(context: &Context<'_>, plan: &mut Plan, writes: Plan) -> Option<State> {
+    let refusal = refusals::attempt(context, plan, writes)?;
+    Some(State::Failed("FailedCreate", shorten(&refusal.message)))
 }
 
 fn shorten(text: &str) -> String {
@@ -105,7 +105,7 @@ pub(super) fn known_failure(chart: &Chart) -> Option<String> {
     (!known.message().is_empty()).then(|| known.message().to_owned())
 }
 
-/// Plans the status, and an Event if it says something new.
+/// Plans the status, which needs the steps before it, and an Event if it says something new.
 pub(super) fn report(plan: &mut Plan, chart: &Chart, parts: &Parts<'_>, state: &State) {
     let operation = if chart.is_deleted() { Operation::Delete } else { Operation::Install };
     let (_, job) = parts.job_place(operation);
@@ -133,10 +133,9 @@ pub(super) fn report(plan: &mut Plan, chart: &Chart, parts: &Parts<'_>, state: &
             old.status() == new.status() && old.reason() == new.reason() && old.message() == new.message()
         })
     };
-    if !says_the_same(&ready) {
-        let about = chart.about();
-        let text = message.as_str();
-        plan.events.push(if has_failed { warning(&about, reason, text) } else { normal(&about, reason, text) });
+    let is_news = !says_the_same(&ready);
+    if is_news && has_failed {
+        plan.warn(&chart.about(), reason, message.as_str());
     }
     // The CRD of k3s has no field for the generation.
     let observed = condition(chart, "Ready").map(Condition::observed_generation).filter(|observed| *observed != 0);
@@ -145,7 +144,8 @@ pub(super) fn report(plan: &mut Plan, chart: &Chart, parts: &Parts<'_>, state: &
     let job_name = has_job.then_some(&*job.name);
     if is_outdated || ChartStatus::of(&chart.status).job_name() != job_name || !conditions.iter().all(says_the_same) {
         let patch = json!({"status": {"jobName": job_name, "conditions": conditions}});
-        plan.independent(Action::patch_status(CHARTS, chart.key(), patch));
+        let on_success = (is_news && !has_failed).then(|| normal(&chart.about(), reason, message.as_str()));
+        plan.request(PlannedRequest { on_success, ..Action::patch_status(CHARTS, chart.key(), patch).into() });
     }
 }
 
