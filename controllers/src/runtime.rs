@@ -2,7 +2,8 @@
 //!
 //! Caches are kept warm on every master. On the leader, each controller has a work queue and a few workers. A key is
 //! processed by one worker at a time, is retried with back-off when its plan fails, and is not reconciled again until
-//! its writes are visible in the cache ([`expectations`]). On a leader change everything is dropped and restarted in
+//! its writes are visible in the cache ([`expectations`]). Loops whose writes succeed are slowed by [`churn`] and [`repeats`].
+//! On a leader change everything is dropped and restarted in
 //! the new term, since all important state is in the cluster.
 
 use std::borrow::Cow;
@@ -28,9 +29,11 @@ use crate::registry::ALL;
 mod acme;
 mod apply_plan;
 mod autoscaler;
+mod churn;
 mod expectations;
 mod metrics;
 mod migration;
+mod repeats;
 mod routes;
 mod steady_clock;
 mod worker;

@@ -6,7 +6,7 @@ use client::Resource;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Failure {
-    /// In CamelCase: the server's reason, or `Unconfirmed`.
+    /// In CamelCase: the server's reason, `Unconfirmed` for a precondition, or `CreateBackOff` if the runtime has held it back.
     pub reason: String,
     /// For people.
     pub message: String,

@@ -18,7 +18,9 @@ use serde_json::Value;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
+use super::churn::Created;
 use super::expectations::{Expected, What};
+use super::repeats::fingerprint;
 use super::{Acting, object_path};
 use crate::framework::plan::{Action, Concurrency, Dependence, Plan, PlannedRequest, Precondition, Step, Work, key_of};
 use crate::framework::{Failure, Failures};
@@ -38,6 +40,9 @@ const METADATA_LIST: &str = "application/json;as=PartialObjectMetadataList;g=met
 #[derive(Default)]
 pub(super) struct Applied {
     pub(super) expected: Vec<Expected>,
+    pub(super) created: Vec<Created>,
+    /// The sum of the successful writes' fingerprints.
+    pub(super) fingerprints: Option<u64>,
     pub(super) failures: Failures,
     /// The longest wait that a 429 has asked for.
     pub(super) retry_after: Option<Duration>,
@@ -63,12 +68,18 @@ impl From<kube::Error> for Failed {
     }
 }
 
-pub(super) async fn apply_plan(acting: &Acting, recorder: &EventRecorder, plan: Plan) -> Applied {
+/// With a `pause`, every creation fails for that reason, and is not sent.
+pub(super) async fn apply_plan(
+    acting: &Acting,
+    recorder: &EventRecorder,
+    plan: Plan,
+    pause: Option<&Failure>,
+) -> Applied {
     for event in plan.events {
         recorder.record(event);
     }
     let permits = Semaphore::new(CONCURRENT_REQUESTS);
-    let execution = Execution { acting, recorder, permits, applied: Mutex::default() };
+    let execution = Execution { acting, recorder, pause, permits, applied: Mutex::default() };
     execution.run_steps(plan.steps).await;
     execution.applied.into_inner()
 }
@@ -77,6 +88,7 @@ pub(super) async fn apply_plan(acting: &Acting, recorder: &EventRecorder, plan: 
 struct Execution<'a> {
     acting: &'a Acting,
     recorder: &'a EventRecorder,
+    pause: Option<&'a Failure>,
     /// One for each request in flight, however deeply the parts are nested.
     permits: Semaphore,
     applied: Mutex<Applied>,
@@ -130,12 +142,19 @@ impl Execution<'_> {
         let _permit = self.permits.acquire().await;
         follow_own_writes(&mut planned.action, &self.applied.lock().expected);
         let write = planned.action.write().map(|(verb, resource)| (verb, resource.clone()));
-        let outcome = send_and_record(self.acting, self.recorder, planned).await;
+        let created = Created::by(&planned.action);
+        let fingerprint = fingerprint(&planned.action);
+        let outcome = match (self.pause, &planned.action) {
+            (Some(pause), Action::Create { .. }) => Err(Failed { failure: pause.clone(), retry_after: None }),
+            _ => send_and_record(self.acting, self.recorder, planned).await,
+        };
 
         let mut applied = self.applied.lock();
         match outcome {
             Ok(expected) => {
                 applied.expected.extend(expected);
+                applied.created.extend(created);
+                applied.fingerprints = applied.fingerprints.into_iter().chain(fingerprint).reduce(u64::wrapping_add);
                 true
             }
             Err(Failed { failure, retry_after }) => {
@@ -390,7 +409,7 @@ mod tests {
         });
 
         let acting = Acting::with_client(kube::Client::new(server, "default"));
-        let applied = apply_plan(&acting, &EventRecorder::new("test", "host").0, plan).await;
+        let applied = apply_plan(&acting, &EventRecorder::new("test", "host").0, plan, None).await;
         let mut accepted = accepted.lock().clone();
         accepted.sort_unstable();
         (String::from_iter(accepted), applied)

@@ -67,7 +67,7 @@ pub(super) async fn advance(migration: &'static Migration, acting: &Acting, reco
         }
 
         tracing::info!(data = migration.name, writes = writes.len(), "migrating the data of an earlier release");
-        let applied = apply_plan(acting, recorder, Plan::of(writes)).await;
+        let applied = apply_plan(acting, recorder, Plan::of(writes), None).await;
         let has_progressed = !is_last_round && !applied.expected.is_empty();
         expectations.add(&item, applied.expected);
         while !expectations.met(&item, caches) {

@@ -14,8 +14,11 @@ use tracing::{Instrument as _, Span};
 
 use super::Acting;
 use super::apply_plan::{Applied, apply_plan};
+use super::churn::{self, Churn, Pause};
 use super::expectations::Expectations;
 use super::metrics::QueueMetrics;
+use super::repeats::Repeats;
+use crate::framework::plan::Plan;
 use crate::framework::{Context, Controller, Failures, Item};
 
 /// A local cache shows a write within a few milliseconds.
@@ -46,6 +49,20 @@ struct Hold {
     revision: Option<i64>,
 }
 
+/// What a worker remembers of a key between two reconciles.
+#[derive(Default)]
+struct Memory {
+    failures: Failures,
+    churn: Churn,
+    repeats: Repeats,
+}
+
+impl Memory {
+    fn is_idle(&self) -> bool {
+        self.failures.is_empty() && self.churn.is_idle() && self.repeats.is_idle()
+    }
+}
+
 pub(super) struct Runner {
     controller: &'static Controller,
     acting: Arc<Acting>,
@@ -53,7 +70,7 @@ pub(super) struct Runner {
     recorder: EventRecorder,
     expectations: Expectations,
     metrics: QueueMetrics,
-    failures: Mutex<BTreeMap<Item, Failures>>,
+    memories: Mutex<BTreeMap<Item, Memory>>,
     holds: Mutex<BTreeMap<Item, Hold>>,
 }
 
@@ -64,15 +81,14 @@ impl Runner {
         queue: WorkQueue<Item>,
         recorder: EventRecorder,
     ) -> Self {
-        let (expectations, failures) = (Expectations::default(), Mutex::default());
         Self {
             controller,
             acting,
             queue,
             recorder,
-            expectations,
+            expectations: Expectations::default(),
             metrics: QueueMetrics::new(controller.name),
-            failures,
+            memories: Mutex::default(),
             holds: Mutex::default(),
         }
     }
@@ -92,8 +108,16 @@ impl Runner {
             let runner = runner.clone();
             tasks.spawn(async move { runner.work().await }.boxed());
         }
+        tasks.spawn(runner.clone().forget_idle_keys().boxed());
         if let Some(Err(error)) = tasks.join_next().await {
             tracing::error!(controller = runner.controller.name, %error, "a worker failed");
+        }
+    }
+
+    async fn forget_idle_keys(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(LOOK_AGAIN).await;
+            self.memories.lock().retain(|_, memory| !memory.is_idle());
         }
     }
 
@@ -103,7 +127,8 @@ impl Runner {
             let began = self.metrics.begin(waited, self.queue.len());
             let forgets = self.acting.env.has(InjectedBug::ForgetOwnWrites);
             let span = log_span(self.controller.name, &item.resource, &item.key);
-            if let Some(left) = self.held_for(&item) {
+            let rest = self.memories.lock().get(&item).and_then(|memory| memory.repeats.rest());
+            if let Some(left) = rest.or_else(|| self.held_for(&item)) {
                 self.queue.add_after(item.clone(), left);
             } else if forgets || span.in_scope(|| self.expectations.met(&item, &self.acting.caches)) {
                 self.look_or_set_aside(&item).instrument(span).await;
@@ -143,6 +168,43 @@ impl Runner {
     }
 
     async fn look(&self, item: &Item) {
+        let mut memory = self.memories.lock().remove(item).unwrap_or_default();
+        let last_failures = std::mem::take(&mut memory.failures);
+        let pause = memory.churn.observe(item, &self.acting.caches);
+        let plan = self.reconcile(item, last_failures.clone());
+
+        let applied = apply_plan(&self.acting, &self.recorder, plan, pause.as_ref().map(|pause| &pause.failure)).await;
+        let Applied { expected, created, fingerprints, failures, retry_after, .. } = applied;
+        memory.churn.record(created, &expected);
+        if fingerprints.is_some_and(|fingerprints| memory.repeats.record(fingerprints)) {
+            tracing::warn!("slowing down, because a webhook or another controller keeps undoing the same writes");
+        }
+        self.expectations.add(item, expected);
+
+        let is_paused = |failures: &Failures| failures.iter().any(|failure| failure.reason == churn::REASON);
+        if let Some(Pause { left, warning, .. }) = pause.filter(|_| is_paused(&failures)) {
+            self.queue.add_after(item.clone(), left);
+            if !is_paused(&last_failures) {
+                self.recorder.record(warning);
+            }
+        }
+        if failures.iter().any(|failure| failure.reason != churn::REASON) {
+            self.retry(item, &failures, retry_after);
+        } else {
+            self.queue.forget(item);
+            // A status may have to tell of a failure, or cease to.
+            if failures.is_empty() != last_failures.is_empty() {
+                self.queue.add(item.clone());
+            }
+        }
+
+        memory.failures = failures;
+        if !memory.is_idle() {
+            self.memories.lock().insert(item.clone(), memory);
+        }
+    }
+
+    fn reconcile(&self, item: &Item, last_failures: Failures) -> Plan {
         let acting = &self.acting;
         let context = Context {
             caches: &acting.caches,
@@ -151,7 +213,7 @@ impl Runner {
             instant: Instant::now(),
             watching_since: *acting.watching_since.lock(),
             seed: acting.env.random(),
-            last_failures: self.failures.lock().get(item).cloned().unwrap_or_default(),
+            last_failures,
         };
         let plan = (self.controller.reconcile)(&context, item).unwrap_or_default();
         let took = context.instant.elapsed();
@@ -163,21 +225,10 @@ impl Runner {
         if let Some(after) = plan.wake_after {
             self.queue.add_after(item.clone(), after.min(LOOK_AGAIN));
         }
-
-        let Applied { expected, failures, retry_after, .. } = apply_plan(acting, &self.recorder, plan).await;
-        self.expectations.add(item, expected);
-        if !failures.is_empty() {
-            return self.retry(item, failures, retry_after);
-        }
-
-        self.queue.forget(item);
-        // The plan may have reported failures that are over now.
-        if self.failures.lock().remove(item).is_some() {
-            self.queue.add(item.clone());
-        }
+        plan
     }
 
-    fn retry(&self, item: &Item, failures: Failures, retry_after: Option<Duration>) {
+    fn retry(&self, item: &Item, failures: &Failures, retry_after: Option<Duration>) {
         self.metrics.retry();
         let again = self.queue.add_rate_limited(item.clone());
         match retry_after {
@@ -193,9 +244,11 @@ impl Runner {
         for failure in failures.iter() {
             tracing::debug!(%failure, ?again, "a plan failed");
         }
-        self.failures.lock().insert(item.clone(), failures);
     }
 }
+
+#[cfg(test)]
+mod loop_tests;
 
 #[cfg(test)]
 mod tests {
@@ -207,7 +260,7 @@ mod tests {
 
     use super::*;
     use crate::framework::caches::resources::{NODES, PODS};
-    use crate::framework::plan::{Action, Plan, Precondition};
+    use crate::framework::plan::{Action, Precondition};
     use crate::testing::{parse_item, see};
 
     const IDLE: Controller =
@@ -283,8 +336,9 @@ mod tests {
     async fn refused_and_throttled_namespaces_back_off_however_often_they_are_woken() {
         static REQUESTS: Mutex<Vec<u16>> = Mutex::new(Vec::new());
         static CREATING: Controller = Controller {
-            reconcile: |_, item| {
-                let (mut plan, body) = (Plan::default(), json!({"metadata": {"namespace": &*item.key.namespace}}));
+            reconcile: |context, item| {
+                let metadata = json!({"namespace": &*item.key.namespace, "name": context.seed.to_string()});
+                let (mut plan, body) = (Plan::default(), json!({"metadata": metadata}));
                 let create = |_| Action::Create { resource: PODS, body: body.clone() };
                 plan.together((0..item.key.name.parse::<u16>().unwrap()).map(create));
                 Some(plan)
@@ -332,7 +386,7 @@ mod tests {
             by: PODS,
             uses: |pod, _| pod["metadata"].is_object(),
         }));
-        let applied = apply_plan(&acting, &EventRecorder::new("test", "host").0, plan).await;
+        let applied = apply_plan(&acting, &EventRecorder::new("test", "host").0, plan, None).await;
         assert_eq!(applied.failures.iter().next().unwrap().message, "a/claim is used by pods user");
     }
 }

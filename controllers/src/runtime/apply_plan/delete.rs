@@ -132,7 +132,7 @@ mod tests {
         planned.into_iter().for_each(|request| plan.request(request));
 
         let acting = Acting::with_client(kube::Client::new(server, "default"));
-        let applied = apply_plan(&acting, &EventRecorder::new("test", "host").0, plan).await;
+        let applied = apply_plan(&acting, &EventRecorder::new("test", "host").0, plan, None).await;
         let mut lines = requests.lock().clone();
         lines.extend(applied.failures.iter().map(|failure| failure.reason.clone()));
         lines.join(" ")
