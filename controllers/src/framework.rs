@@ -19,7 +19,8 @@ mod failures;
 pub(crate) mod options;
 pub mod plan;
 
-pub use failures::{Failure, Failures, Verb};
+pub use failures::Failures;
+pub(crate) use failures::{Failure, Verb};
 
 /// Who all controllers are.
 pub const IDENTITY: Identity =

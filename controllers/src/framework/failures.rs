@@ -5,11 +5,11 @@ use client::Resource;
 /// Why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
-pub struct Failure {
+pub(crate) struct Failure {
     /// In CamelCase: the server's reason, `Unconfirmed` for a precondition, or `CreateBackOff` if the runtime has held it back.
-    pub reason: String,
+    pub(crate) reason: String,
     /// For people.
-    pub message: String,
+    pub(crate) message: String,
 }
 
 impl Failure {
@@ -30,7 +30,7 @@ impl From<kube::Error> for Failure {
 
 /// What a write does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verb {
+pub(crate) enum Verb {
     /// It creates an object.
     Create,
     /// It changes anything but the status.
