@@ -77,31 +77,44 @@ fn attachment_name(volume: &CsiVolume, node: &str) -> String {
 
 impl View<'_> {
     fn plan(&self) -> Plan {
-        let mut plan = Plan::default();
-        // Detaching comes first: a driver that refuses new attachments must not keep old ones.
-        for (node, place) in self.places.iter().filter(|(_, place)| place.uses.is_empty()) {
-            self.detach(&mut plan, node, place);
-        }
         let exclusive = self.places.values().flat_map(|place| &place.uses).any(|used| used.single_node);
+        let unneeded = self.places.iter().filter(|(_, place)| place.uses.is_empty());
+        let detachments = unneeded.map(|(node, place)| {
+            let mut part = Plan::default();
+            self.detach(&mut part, node, place);
+            part
+        });
+        let mut parts = vec![Plan::of(detachments)];
+
         let mut holder = self.holder();
         for (node, place) in &self.places {
             let (Some(first), Some(state)) = (place.uses.first(), &place.node) else { continue };
+            let part = parts.push_mut(Plan::default());
             if let Some(attachment) = &place.attachment {
-                if !(exclusive && self.waits_for_others(&mut plan, place, state)) {
-                    self.follow(&mut plan, place, state, attachment);
+                if !(exclusive && self.waits_for_others(part, place, state)) {
+                    self.follow(part, place, state, attachment);
                 }
                 continue;
             }
             if state.lists(self.name) {
-                plan.request(self.list(state, false));
+                part.request(self.list(state, false));
             }
             match holder.filter(|_| exclusive) {
-                Some(holder) => complain(&mut plan, place, "Multi-Attach error", &self.why_held(holder, first)),
+                Some(holder) => complain(part, place, "Multi-Attach error", &self.why_held(holder, first)),
                 None => {
-                    self.attach(&mut plan, node, first, exclusive);
+                    self.attach(part, node, first, exclusive);
                     holder = Some(node.as_str());
                 }
             }
+        }
+
+        // The nodes that share a volume do not wait for each other. A volume for one node is taken away before it is given.
+        if !exclusive {
+            return Plan::of(parts);
+        }
+        let mut plan = Plan::default();
+        for part in parts {
+            plan.together([part]);
         }
         plan
     }

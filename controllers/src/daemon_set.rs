@@ -5,15 +5,17 @@
 //! numbers and messages are upstream's. A node's count of consecutive failures is kept in a pod annotation, so the
 //! back-off survives a leader change.
 
+use std::collections::BTreeMap;
+
 use client::matching::label_selector;
 use jiff::Timestamp;
-use k8s_openapi::api::apps::v1::DaemonSet;
+use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet};
 
 use crate::framework::caches::resources::{CONTROLLER_REVISIONS, DAEMON_SETS, NODES, PODS};
 use crate::framework::caches::{Cached, decode};
 use crate::framework::plan::{Plan, PlannedRequest};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, controller_of, itself};
-use crate::meta;
+use crate::shared::controller_revision;
 use crate::shared::pod_control::{Claim, Owner, reassign, wake_adopters};
 
 mod facts;
@@ -61,7 +63,7 @@ pub struct View<'a> {
     pub revisions: &'a [Revision<'a>],
     /// The time of day.
     pub now: Timestamp,
-    /// For pod names.
+    /// For pod names, and the order of nodes.
     pub seed: u64,
 }
 
@@ -90,56 +92,93 @@ pub fn reconcile(view: &View<'_>) -> Plan {
         plan.warn(&owner.about(), "SelectingAll", message);
         return plan;
     }
-    let (pods, revisions, claims) = claim(view, &selector);
-    reassign(&mut plan, DAEMON_SETS, &daemon_set.metadata, claims);
-    if !plan.steps.is_empty() || daemon_set.metadata.deletion_timestamp.is_some() {
+    if daemon_set.metadata.deletion_timestamp.is_some() {
         return plan;
     }
-    let Some(history) = history::settle(&mut plan, view, revisions) else { return plan };
-    let facts = Facts::new(view, pods, history.hash());
+
+    // Without the pods that it adopts, the set would make second ones. Those that it releases count no longer.
+    let own = claim(view, &selector);
+    let is_adopting = !own.adoptions.is_empty();
+    let patches = own.releases.into_iter().chain(own.adoptions).collect();
+    let mut reassignment = Plan::default();
+    reassign(&mut reassignment, DAEMON_SETS, &daemon_set.metadata, patches);
+    plan.independent(reassignment);
+    if is_adopting {
+        return plan;
+    }
+
+    let Some(hash) = history::settle(&mut plan, view, own.revisions, &own.pods) else { return plan };
+    let facts = Facts::new(view, own.pods, hash);
     let mut moves = placement::moves(&mut plan, &facts);
     if moves.delete.is_empty() && moves.create.is_empty() {
         moves = rolling::moves(&facts);
     }
-    let deletions = moves.delete.iter().take(BURST).map(|pod| owner.delete(&pod.view));
-    plan.together(deletions);
-    moves.create.truncate(BURST);
-    plan.slow_start(template::creations(&facts, &moves.create));
-    history.clean_up(&mut plan, &facts);
+    moves.add_to(&mut plan, &facts);
     status::report(&mut plan, &facts);
     plan
+}
+
+impl Moves<'_> {
+    /// A new pod needs only the deletions on its own node, so that failed pods cannot pile up.
+    fn add_to(mut self, plan: &mut Plan, facts: &Facts<'_>) {
+        let mut by_node: BTreeMap<&str, Plan> = BTreeMap::new();
+        self.delete.truncate(BURST);
+        for pods in self.delete.chunk_by(|left, right| left.node == right.node) {
+            let deletions = pods.iter().map(|pod| owner(facts.daemon_set).delete(&pod.view));
+            by_node.entry(&pods[0].node).or_default().together(deletions);
+        }
+
+        // Each plan begins elsewhere, or a pod that is refused for its node would always end the slow start.
+        let first = usize::try_from(facts.seed).unwrap_or_default().checked_rem(self.create.len());
+        self.create.rotate_left(first.unwrap_or_default());
+        self.create.truncate(BURST);
+        let mut others = Vec::new();
+        for (create, request) in self.create.iter().zip(template::creations(facts, &self.create)) {
+            match by_node.get_mut(&*create.node) {
+                Some(deletions) => deletions.request(request),
+                None => others.push(request),
+            }
+        }
+
+        plan.independent(Plan::of(by_node.into_values()));
+        plan.slow_start(others);
+    }
 }
 
 fn owner(daemon_set: &DaemonSet) -> Owner<'_> {
     Owner { api_version: API_VERSION, kind: KIND, metadata: &daemon_set.metadata }
 }
 
-type Claimed<'a> = (Vec<&'a DaemonPod<'a>>, Vec<&'a Revision<'a>>, Vec<PlannedRequest>);
-
 /// The pods and revisions that are its own, and the patches that make or unmake others so.
-fn claim<'a>(view: &View<'a>, selector: &apimachinery::selector::LabelSelector) -> Claimed<'a> {
+#[derive(Default)]
+struct Own<'a> {
+    pods: Vec<&'a DaemonPod<'a>>,
+    revisions: Vec<&'a ControllerRevision>,
+    adoptions: Vec<PlannedRequest>,
+    releases: Vec<PlannedRequest>,
+}
+
+fn claim<'a>(view: &View<'a>, selector: &apimachinery::selector::LabelSelector) -> Own<'a> {
     let owner = owner(view.daemon_set);
-    let mut pods = Vec::new();
-    let mut revisions = Vec::new();
-    let mut claims = Vec::<PlannedRequest>::new();
+    let mut own = Own::default();
     for pod in view.pods {
         let object = pod.view.object;
         match owner.claim(selector, object) {
-            Claim::Owned => pods.push(pod),
-            Claim::Adopt => claims.push(owner.adopt(PODS, object)),
-            Claim::Release => claims.push(owner.release(PODS, object)),
+            Claim::Owned => own.pods.push(pod),
+            Claim::Adopt => own.adoptions.push(owner.adopt(PODS, object)),
+            Claim::Release => own.releases.push(owner.release(PODS, object)),
             Claim::Foreign => {}
         }
     }
     for revision in view.revisions {
         match owner.claim(selector, revision.object) {
-            Claim::Owned => revisions.push(revision),
-            Claim::Adopt => claims.push(owner.adopt(CONTROLLER_REVISIONS, revision.object)),
-            Claim::Release => claims.push(owner.release(CONTROLLER_REVISIONS, revision.object)),
+            Claim::Owned => own.revisions.push(&revision.typed),
+            Claim::Adopt => own.adoptions.push(owner.adopt(CONTROLLER_REVISIONS, revision.object)),
+            Claim::Release => own.releases.push(owner.release(CONTROLLER_REVISIONS, revision.object)),
             Claim::Foreign => {}
         }
     }
-    (pods, revisions, claims)
+    own
 }
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
@@ -148,13 +187,8 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let uid = daemon_set.metadata.uid.as_deref()?;
     let mut entries = caches.of(&PODS).owned_by(uid);
     entries.extend(caches.orphan_pods(&item.key.namespace));
-    let prefix = format!("{}-", item.key.name);
-    let revisions: Vec<Cached> = caches.of(&CONTROLLER_REVISIONS).in_namespace(&item.key.namespace);
-    let relevant = |entry: &&Cached| {
-        let controller = meta::controller_uid(&entry.object);
-        controller.is_none() || controller == Some(uid) || entry.object.header().name.starts_with(&prefix)
-    };
-    let revisions: Vec<Revision<'_>> = revisions.iter().filter(relevant).filter_map(Revision::of).collect();
+    let revisions = controller_revision::candidates(caches, &item.key, uid);
+    let revisions: Vec<Revision<'_>> = revisions.iter().filter_map(Revision::of).collect();
     let nodes: Vec<DaemonNode> = caches.of(&NODES).list().iter().filter_map(DaemonNode::of).collect();
     let pods = pods::decode(&entries);
     Some(reconcile(&View {

@@ -10,6 +10,7 @@ use client::Key;
 use serde_json::Value;
 
 use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PODS};
+use crate::framework::plan::Plan;
 use crate::framework::{Controller, Occurrence, Waker, Watch, itself};
 use crate::shared::protection::{Protection, User, protect, used_names, wake_waiting};
 
@@ -25,7 +26,7 @@ pub static CONTROLLER: Controller = Controller {
     ],
     reconcile: |context, item| {
         let mut plan = protect(&PROTECTION, context, item).unwrap_or_default();
-        plan.together(unused::update(context, &item.key));
+        plan.independent(Plan::of(unused::update(context, &item.key)));
         Some(plan)
     },
 };

@@ -4,8 +4,9 @@
 //! Terminating pod keeps its name until its node confirms the termination. Pods of other owners are not touched; if one
 //! has a needed name, the controller waits. An ordered set takes one step at a time, and a parallel set takes all at
 //! once. The steps and their order are upstream's (`stateful_set_control`), so a broken pod blocks an ordered rollout
-//! until it is deleted manually. A pod's volumes are immutable and are not updated. kubectl does rollbacks by patching
-//! the template, which makes the matching old ControllerRevision the newest.
+//! until it is deleted manually. A refused write stops less than upstream: see `advance`. A pod's volumes are immutable
+//! and are not updated. kubectl does rollbacks by patching the template, which makes the matching old
+//! ControllerRevision the newest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -22,8 +23,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::framework::caches::decode;
 use crate::framework::caches::resources::{CONTROLLER_REVISIONS, PERSISTENT_VOLUME_CLAIMS, PODS, STATEFUL_SETS};
-use crate::framework::plan::Plan;
-use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, controller_of, itself};
+use crate::framework::plan::{Burst, Plan};
+use crate::framework::{Context, Controller, Failures, Item, Occurrence, Waker, Watch, controller_of, itself};
 use crate::meta::{self, key, name};
 use crate::pod_digest::Phase;
 use crate::replica_set::available_in;
@@ -65,6 +66,8 @@ pub struct View<'a> {
     pub claims: &'a [PersistentVolumeClaim],
     /// Every revision that is its own, might become so, or has a name that it might choose.
     pub revisions: &'a [ControllerRevision],
+    /// What failed of the last plan.
+    pub last_failures: &'a Failures,
     /// The time of day.
     pub now: Timestamp,
 }
@@ -72,7 +75,7 @@ pub struct View<'a> {
 /// A set, and what was found out about it.
 struct Set<'a> {
     view: &'a View<'a>,
-    revisions: Revisions<'a>,
+    revisions: Revisions,
     /// Its pods by their ordinals.
     pods: BTreeMap<i64, PodView<'a>>,
     /// The view's claims by their names.
@@ -83,13 +86,6 @@ struct Set<'a> {
     range: Range<i64>,
 }
 
-/// Whether there is something to wait for before the next move.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Next {
-    Go,
-    Wait,
-}
-
 /// Decides.
 pub fn reconcile(view: &View<'_>) -> Plan {
     let mut plan = Plan::default();
@@ -97,32 +93,59 @@ pub fn reconcile(view: &View<'_>) -> Plan {
         return plan;
     };
     let own = ownership::claim(view, &selector);
-    if !own.claims.is_empty() {
-        reassign(&mut plan, STATEFUL_SETS, &view.stateful_set.metadata, own.claims);
+    // Without the pods that it adopts, the set would be misjudged. Those that it releases count no longer.
+    let is_adopting = !own.adoptions.is_empty();
+    let patches = own.releases.into_iter().chain(own.adoptions).collect();
+    let mut reassignment = Plan::default();
+    reassign(&mut reassignment, STATEFUL_SETS, &view.stateful_set.metadata, patches);
+    plan.independent(reassignment);
+    if is_adopting {
         return plan;
     }
-    let leaving = view.stateful_set.metadata.deletion_timestamp.is_some();
-    let revisions =
-        if leaving { Some(Revisions::told(view)) } else { revisions::settle(&mut plan, view, own.revisions) };
-    let Some(revisions) = revisions else { return plan };
-    let set = Set::new(view, revisions, &own.pods);
-    if !leaving {
+
+    if view.stateful_set.metadata.deletion_timestamp.is_some() {
+        status::report(&mut plan, &Set::new(view, Revisions::told(view), &own.pods));
+    } else if let Some(revisions) = revisions::settle(&mut plan, view, own.revisions, &own.pods) {
+        let set = Set::new(view, revisions, &own.pods);
         advance(&mut plan, &set);
-        revisions::clean_up(&mut plan, &set);
+        status::report(&mut plan, &set);
     }
-    status::report(&mut plan, &set);
     plan
 }
 
-/// Scaling goes before updates.
+/// An ordered set looks no further than its first pod that does not work, and shrinks before it updates.
+///
+/// The writes for one pod need none for another, with two exceptions: a refused creation stops later [creations](scaling::fill),
+/// and it stops the update, whose pods might not come back either.
 fn advance(plan: &mut Plan, set: &Set<'_>) {
-    if scaling::fill(plan, set) == Next::Go && scaling::shrink(plan, set) == Next::Go {
-        rolling::advance(plan, set);
+    let is_unavailable = |ordinal: &i64| !set.pods.get(ordinal).is_some_and(|pod| set.works(pod));
+    let awaited = if set.is_ordered() { set.range.clone().find(is_unavailable) } else { None };
+    let reach = set.range.start..awaited.map_or(set.range.end, |ordinal| ordinal + 1);
+    let has_surplus = set.pods.keys().any(|ordinal| !set.range.contains(ordinal));
+    let may_update = !set.is_ordered() || (awaited.is_none() && !has_surplus);
+    let outdated = if may_update { rolling::next(set) } else { BTreeMap::new() };
+
+    let mut burst = Burst::default();
+    scaling::fill(plan, set, reach.clone(), &mut burst);
+    let updates = outdated.iter().rev();
+    plan.together(
+        updates.map(|(ordinal, pod)| scaling::remove(set, *ordinal, pod, "its StatefulSet is being updated")),
+    );
+
+    let staying = set.pods.range(reach).filter(|(ordinal, _)| !outdated.contains_key(ordinal));
+    plan.independent(Plan::of(staying.map(|(ordinal, pod)| scaling::tend(set, *ordinal, pod, &mut burst))));
+    if awaited.is_none() {
+        plan.independent(scaling::shrink(set));
+    }
+
+    // After a failure, the retry goes on, which backs off.
+    if set.view.last_failures.is_empty() {
+        burst.go_on(plan);
     }
 }
 
 impl<'a> Set<'a> {
-    fn new(view: &'a View<'a>, revisions: Revisions<'a>, own: &[PodView<'a>]) -> Self {
+    fn new(view: &'a View<'a>, revisions: Revisions, own: &[PodView<'a>]) -> Self {
         let spec = &view.stateful_set.spec;
         let start = spec.ordinals.as_ref().and_then(|ordinals| ordinals.start).unwrap_or_default();
         let range = i64::from(start)..i64::from(start) + i64::from(spec.replicas.unwrap_or(1).max(0));
@@ -153,6 +176,11 @@ impl<'a> Set<'a> {
         pod.digest.phase == Phase::Running && available_in(pod.digest, min_ready_seconds, self.view.now) == Some(None)
     }
 
+    /// Available, and not on its way out.
+    fn works(&self, pod: &PodView<'_>) -> bool {
+        self.is_available(pod) && pod.digest.deletion.is_none()
+    }
+
     fn strategy(&self) -> Option<&'a StatefulSetUpdateStrategy> {
         self.spec().update_strategy.as_ref()
     }
@@ -169,7 +197,16 @@ impl<'a> Set<'a> {
 
     /// What a new pod of an ordinal is made from.
     fn revision_of(&self, ordinal: i64) -> &Revision {
-        if ordinal < self.partition() { &self.revisions.current } else { &self.revisions.update }
+        let current = &self.revisions.current;
+        let is_rolling = self.strategy().and_then(|strategy| strategy.type_.as_deref()) == Some("RollingUpdate");
+        // `type: RollingUpdate` alone gets no partition by default. An ordered update then reaches down to the pods that it has left.
+        let first_updated = if is_rolling && self.rolling_update().is_none() && self.is_ordered() {
+            let is_current = |pod: &&PodView<'_>| identity::revision(pod) == Some(&current.name);
+            self.range.start + i64::from(meta::size(self.pods.values().filter(is_current).count()))
+        } else {
+            self.partition()
+        };
+        if ordinal < first_updated { current } else { &self.revisions.update }
     }
 
     /// Whether a pod has the newest template.
@@ -190,12 +227,8 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
         let fits = identity::ordinal(name, &pod.object.header().name).is_some();
         fits && meta::controller_uid(&pod.object) != Some(uid)
     }));
-    let revisions = caches.of(&CONTROLLER_REVISIONS).in_namespace(namespace).into_iter().filter(|revision| {
-        let controller = meta::controller_uid(&revision.object);
-        controller.is_none_or(|owner| owner == uid) || revision.object.header().name.starts_with(&prefix)
-    });
-    let revisions: Vec<ControllerRevision> =
-        revisions.filter_map(|entry| controller_revision::decode(&entry)).collect();
+    let revisions = controller_revision::candidates(caches, &item.key, uid);
+    let revisions: Vec<ControllerRevision> = revisions.iter().filter_map(controller_revision::decode).collect();
     let mut claims = Vec::new();
     if stateful_set.spec.volume_claim_templates.as_ref().is_some_and(|templates| !templates.is_empty()) {
         let all = caches.of(&PERSISTENT_VOLUME_CLAIMS).in_namespace(namespace).into_iter();
@@ -207,6 +240,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
         pods: &views(&pods),
         claims: &claims,
         revisions: &revisions,
+        last_failures: &context.last_failures,
         now: context.now,
     }))
 }

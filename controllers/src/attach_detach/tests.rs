@@ -44,17 +44,20 @@ fn attached() -> String {
     attachment("", "attached: true")
 }
 
-/// The plan when the claim `c` is bound to a volume with this access mode.
-#[track_caller]
-fn plans(mode: &str, given: &[String], lines: &[&str]) {
+/// The claim `c`, bound to a volume with this access mode.
+fn bound(mode: &str) -> [String; 2] {
     let spec =
         format!("accessModes: [{mode}], csi: {{driver: d, volumeHandle: h}}, claimRef: {{namespace: a, name: c}}");
-    let bound = [
+    [
         format!("{{apiVersion: v1, kind: PersistentVolume, metadata: {{name: v}}, spec: {{{spec}}}}}"),
         "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: c, namespace: a}, spec: {volumeName: v}}"
             .to_owned(),
-    ];
-    check_lines(&CONTROLLER, &format!("volumeattachments /{NAME}"), &[&bound[..], given].concat(), lines);
+    ]
+}
+
+#[track_caller]
+fn plans(mode: &str, given: &[String], lines: &[&str]) {
+    check_lines(&CONTROLLER, &format!("volumeattachments /{NAME}"), &[&bound(mode)[..], given].concat(), lines);
 }
 
 #[test]
@@ -185,4 +188,19 @@ fn after_a_restore_a_volume_waits_for_the_node_that_really_has_it() {
     assert_eq!(plan(10, &[READY]), "wake after 30s\n");
     assert!(plan(40, &[READY, IN_USE]).starts_with("say Warning FailedAttachVolume on p: Multi-Attach error"));
     assert!(plan(40, &[READY]).contains("SuccessfulAttachVolume"));
+}
+
+#[test]
+fn a_refused_write_for_one_node_stops_another_only_if_the_volume_is_for_one_node() {
+    let despite = |mode: &str, given: &[String]| {
+        let caches = caches(&[&bound(mode)[..], given].concat().join("\n---\n"));
+        crate::testing::plan_for(&caches, &CONTROLLER, &format!("volumeattachments /{NAME}")).despite("nodes/status n1")
+    };
+    let given = [node("n1", "", &[READY, LISTED]), node("n2", "", &[READY]), pod("q", "n2")];
+    assert!(despite("ReadWriteMany", &given).starts_with("create volumeattachments"));
+    assert_eq!(despite("ReadWriteOnce", &given), "");
+
+    let unneeded = [node("n1", "", &[READY, LISTED]), attached(), node("n2", "", &[READY, LISTED])];
+    let accepted = despite("ReadWriteOnce", &unneeded);
+    assert!(accepted.starts_with("patch nodes/status n2") && !accepted.contains("delete"), "{accepted}");
 }

@@ -8,6 +8,7 @@ use crate::framework::plan::Action;
 use crate::testing;
 
 mod placement;
+mod refusals;
 mod rolling;
 
 const TEMPLATE: &str = "template: {metadata: {labels: {app: log}}, spec: {containers: [{name: c, image: 'i:2'}]}}";
@@ -108,12 +109,12 @@ fn a_template_that_comes_back_is_the_newest_again_and_old_ones_go() {
     check(
         &given,
         expect![[r#"
-        delete pods a/p
-          say Normal SuccessfulDelete on log: Deleted pod: p
-        delete controllerrevisions.apps a/log-two
-        delete controllerrevisions.apps a/log-three
-        patch daemonsets.apps/status a/log {"status":{"updatedNumberScheduled":null}}
-    "#]],
+            delete controllerrevisions.apps a/log-two
+            delete controllerrevisions.apps a/log-three
+            delete pods a/p
+              say Normal SuccessfulDelete on log: Deleted pod: p
+            patch daemonsets.apps/status a/log {"status":{"updatedNumberScheduled":null}}
+        "#]],
     );
 }
 
@@ -176,4 +177,19 @@ fn a_pod_is_tied_to_its_node_and_lives_with_its_troubles() {
     assert_eq!(tolerations, keys.collect::<Vec<_>>());
     let effects: Vec<&Value> = spec["tolerations"].as_array().unwrap().iter().map(|one| &one["effect"]).collect();
     assert_eq!((effects[0], effects[1], effects[2]), (&"NoExecute".into(), &"NoExecute".into(), &"NoSchedule".into()));
+}
+
+#[test]
+fn a_revision_that_a_finalizer_holds_costs_no_other_its_place() {
+    let held = revision("one", 0, "").replace("uid: r-one", "uid: r-one, deletionTimestamp: '2026-01-01T00:00:00Z'");
+    let given = set("revisionHistoryLimit: 1", "observedGeneration: 1") + &present() + &held + &revision("two", 1, "");
+    testing::check_lines(&CONTROLLER, "daemonsets a/log", &[given], &["nothing to do"]);
+}
+
+#[test]
+fn the_longest_name_leaves_room_for_the_hash() {
+    let name = format!("{}.{}", "a".repeat(241), "b".repeat(11));
+    let given = set("", "").replace("name: log", &format!("name: {name}"));
+    let created = format!("a/{}-79bcb6497 ", "a".repeat(241));
+    testing::check_lines(&CONTROLLER, &format!("daemonsets a/{name}"), &[given], &[&created]);
 }

@@ -95,6 +95,13 @@ mod tests {
     }
 
     #[test]
+    fn the_condition_does_not_need_the_finalizer() {
+        let given = claim("phase: Bound").replace("kubernetes.io/pvc-protection", "");
+        let plan = crate::testing::plan_for(&caches(&given), &CONTROLLER, "persistentvolumeclaims a/data");
+        assert!(plan.despite("finalizers").contains("NoPodsUsingPVC"), "{plan}");
+    }
+
+    #[test]
     fn a_pod_wakes_its_claims_only_when_it_begins_or_ceases_to_use_them() {
         let key = Key::new("a", "p");
         let wakes = |before: &str, after: &str| {

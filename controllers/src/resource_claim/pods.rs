@@ -72,7 +72,10 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Option<Plan> {
         }
     }
     plan.together(creations);
-    burst.go_on(&mut plan);
+    // After a failure, the retry goes on, which backs off.
+    if context.last_failures.is_empty() {
+        burst.go_on(&mut plan);
+    }
     if statuses != known {
         plan.request(patch_status(&pod, &json!({"resourceClaimStatuses": statuses})));
     }
@@ -141,5 +144,5 @@ fn reserve(plan: &mut Plan, pod: &str, uid: &str, mut claims: Vec<Cached>) {
         all.push(consumer(pod, uid));
         requests.push(patch(entry, "status", json!({"status": {"reservedFor": all}})));
     }
-    plan.together(requests);
+    plan.independent(Plan::of(requests));
 }

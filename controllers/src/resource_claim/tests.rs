@@ -79,3 +79,12 @@ fn a_claim_is_released_deallocated_and_deleted_when_its_pod_has_ended() {
     let later = plan_after(3, &caches(&claim(PROTECTED, "")), &CONTROLLER, "resourceclaims a/c").to_string();
     assert!(later.contains("\"finalizers\":[]"), "{later}");
 }
+
+#[test]
+fn a_refused_claim_is_not_named_and_stops_no_reservation() {
+    let template = "{apiVersion: resource.k8s.io/v1, kind: ResourceClaimTemplate, metadata: {name: t, namespace: a}}";
+    let wanted = "resourceClaims: [{name: gpu, resourceClaimTemplateName: t}, {name: nic, resourceClaimName: c}]";
+    let given = [pod(&format!("nodeName: n1, {wanted}"), ""), claim("", "allocation: {}"), template.to_owned()];
+    let accepted = plan_after(0, &caches(&given.join("\n---\n")), &CONTROLLER, "pods a/p").despite("create");
+    assert!(accepted.contains("reservedFor") && !accepted.contains("pods/status"), "{accepted}");
+}

@@ -5,17 +5,10 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimVol
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use serde_json::json;
 
+use super::identity::pod_name;
 use super::{Set, name};
-use crate::framework::plan::{Action, Burst, PlannedRequest, normal, warning};
+use crate::framework::plan::{Action, Burst, Plan, PlannedRequest, normal, warning};
 use crate::meta;
-use crate::shared::pod_control::PodView;
-
-/// What becomes of a pod that is scaled away, or stays.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fate {
-    Stays,
-    IsCondemned,
-}
 
 fn templates(spec: &StatefulSetSpec) -> impl Iterator<Item = &PersistentVolumeClaim> {
     spec.volume_claim_templates.iter().flatten()
@@ -48,24 +41,35 @@ pub(super) fn volumes(spec: &StatefulSetSpec, pod: &str, volumes: Option<Vec<Vol
     (!all.is_empty()).then_some(all)
 }
 
-fn find<'a>(set: &Set<'a>, name: &str) -> Option<&'a PersistentVolumeClaim> {
-    set.claims.get(name).copied()
+/// Those of a pod's claims that are there.
+fn existing<'a>(set: &Set<'a>, ordinal: i64) -> impl Iterator<Item = &'a PersistentVolumeClaim> {
+    let pod = pod_name(set, ordinal);
+    templates(set.spec()).filter_map(move |template| set.claims.get(&*claim_name(template, &pod)).copied())
+}
+
+/// Whether all of a pod's claims are there.
+pub(super) fn exist(set: &Set<'_>, ordinal: i64) -> bool {
+    existing(set, ordinal).count() == templates(set.spec()).count()
 }
 
 /// Creates those of a pod's claims that are not there.
-pub(super) fn missing(set: &Set<'_>, pod: &str, burst: &mut Burst) -> Vec<PlannedRequest> {
-    let absent = templates(set.spec()).filter(|template| find(set, &claim_name(template, pod)).is_none());
-    burst.take(absent.map(|template| create(set, template, pod)))
+pub(super) fn missing(set: &Set<'_>, ordinal: i64, burst: &mut Burst) -> Vec<PlannedRequest> {
+    let pod = pod_name(set, ordinal);
+    let absent = templates(set.spec()).filter(|template| !set.claims.contains_key(&*claim_name(template, &pod)));
+    burst.take(absent.map(|template| create(set, template, &pod)))
+}
+
+/// Whether a pod of this ordinal owns one of its claims.
+pub(super) fn go_with_pod(set: &Set<'_>, ordinal: i64) -> bool {
+    let pod = pod_name(set, ordinal);
+    let mut owners = existing(set, ordinal).flat_map(|claim| claim.metadata.owner_references.iter().flatten());
+    owners.any(|owner| owner.kind == "Pod" && owner.name == pod)
 }
 
 /// Whether a new pod has to wait: a claim leaves, or leaves with an earlier pod of the name.
-pub(super) fn hinder(set: &Set<'_>, pod: &str) -> bool {
-    let deletes = when_scaled(set) == "Delete";
-    templates(set.spec()).filter_map(|template| find(set, &claim_name(template, pod))).any(|claim| {
-        let mut owners = claim.metadata.owner_references.iter().flatten();
-        let leaves_with_it = owners.any(|owner| owner.kind == "Pod" && owner.name == pod);
-        claim.metadata.deletion_timestamp.is_some() || (deletes && leaves_with_it)
-    })
+pub(super) fn hinder(set: &Set<'_>, ordinal: i64) -> bool {
+    existing(set, ordinal).any(|claim| claim.metadata.deletion_timestamp.is_some())
+        || (when_scaled(set) == "Delete" && go_with_pod(set, ordinal))
 }
 
 fn when_scaled<'a>(set: &Set<'a>) -> &'a str {
@@ -82,13 +86,19 @@ fn create(set: &Set<'_>, template: &PersistentVolumeClaim, pod: &str) -> Planned
     let mut labels = template.metadata.labels.clone().unwrap_or_default();
     labels.extend(set.spec().selector.match_labels.clone().unwrap_or_default());
     let chosen = claim_name(template, pod);
-    let owners: Vec<OwnerReference> = set_owns(set).into_iter().collect();
+    let mut owners = template.metadata.owner_references.clone().unwrap_or_default();
+    if !owners.iter().any(|owner| owner.controller == Some(true)) {
+        owners.extend(set_owns(set));
+    }
+
     let claim = PersistentVolumeClaim {
         metadata: ObjectMeta {
             name: Some(chosen.clone()),
             namespace: set.metadata().namespace.clone(),
             labels: (!labels.is_empty()).then_some(labels),
+            generate_name: template.metadata.generate_name.clone(),
             annotations: template.metadata.annotations.clone(),
+            finalizers: template.metadata.finalizers.clone(),
             owner_references: (!owners.is_empty()).then_some(owners),
             ..ObjectMeta::default()
         },
@@ -97,8 +107,8 @@ fn create(set: &Set<'_>, template: &PersistentVolumeClaim, pod: &str) -> Planned
     };
     let about = meta::reference(set.view.stateful_set);
     let set_name = name(set.view.stateful_set);
-    let done = format!("create Claim {chosen} Pod {pod} in StatefulSet {set_name} success");
-    let failed = format!("create Claim {chosen} for Pod {pod} in StatefulSet {set_name} failed error: ");
+    let done = format!("Create Claim {chosen} Pod {pod} in StatefulSet {set_name} success");
+    let failed = format!("Create Claim {chosen} for Pod {pod} in StatefulSet {set_name} failed error: ");
     PlannedRequest::from(Action::create(&claim)).say(normal(&about, "SuccessfulCreate", done)).complain(warning(
         &about,
         "FailedCreate",
@@ -112,43 +122,50 @@ fn set_owns(set: &Set<'_>) -> Option<OwnerReference> {
 }
 
 /// Who takes a claim along: a pod that is scaled away, the set, or nobody.
-fn owner(set: &Set<'_>, pod: &PodView<'_>, fate: Fate) -> Option<OwnerReference> {
-    if fate == Fate::Stays || when_scaled(set) != "Delete" {
-        return set_owns(set);
-    }
+fn owner(set: &Set<'_>, ordinal: i64) -> Option<OwnerReference> {
+    let takes_claims = !set.range.contains(&ordinal) && when_scaled(set) == "Delete";
+    let Some(pod) = set.pods.get(&ordinal).filter(|_| takes_claims) else { return set_owns(set) };
     let header = pod.object.header();
     let metadata =
         ObjectMeta { name: Some(header.name.to_string()), uid: Some(header.uid.to_string()), ..ObjectMeta::default() };
     Some(meta::controller_reference_as("v1", "Pod", &metadata))
 }
 
-/// Makes the owners of a pod's claims what the retention policy wants.
-pub(super) fn settle_owners(set: &Set<'_>, pod: &PodView<'_>, fate: Fate) -> Vec<PlannedRequest> {
-    let claims =
-        templates(set.spec()).filter_map(|template| find(set, &claim_name(template, &pod.object.header().name)));
-    claims.filter_map(|claim| settle_owner(set, claim, pod, fate)).collect()
+/// Makes the owners of an ordinal's claims what the retention policy wants. Its pod need not exist.
+pub(super) fn settle_owners(set: &Set<'_>, ordinal: i64) -> Plan {
+    Plan::of(existing(set, ordinal).map(|claim| settle_owner(set, claim, ordinal)))
 }
 
-fn settle_owner(set: &Set<'_>, claim: &PersistentVolumeClaim, pod: &PodView<'_>, fate: Fate) -> Option<PlannedRequest> {
-    let header = pod.object.header();
-    let (uid, set_name) = (set.metadata().uid.as_deref().unwrap_or_default(), name(set.view.stateful_set));
+fn settle_owner(set: &Set<'_>, claim: &PersistentVolumeClaim, ordinal: i64) -> Plan {
+    let mut plan = Plan::default();
+    let pod = pod_name(set, ordinal);
     let is_ours = |owner: &&OwnerReference| {
-        (owner.kind == "StatefulSet" && owner.name == set_name) || (owner.kind == "Pod" && owner.name == *header.name)
+        (owner.kind == "StatefulSet" && owner.name == name(set.view.stateful_set))
+            || (owner.kind == "Pod" && owner.name == pod)
     };
-    let owners = claim.metadata.owner_references.clone().unwrap_or_default();
-    let (ours, others): (Vec<_>, Vec<_>) = owners.iter().partition(is_ours);
+    let (ours, others): (Vec<_>, Vec<_>) = claim.metadata.owner_references.iter().flatten().partition(is_ours);
+
     // Of an earlier set or pod: it goes with that.
-    if ours.iter().any(|owner| owner.uid != uid && owner.uid != *header.uid) {
-        return None;
+    let pod_uid = set.pods.get(&ordinal).map(|pod| &*pod.object.header().uid);
+    let uids = [set.metadata().uid.as_deref(), pod_uid];
+    if ours.iter().any(|owner| !uids.contains(&Some(owner.uid.as_str()))) {
+        return plan;
     }
+
     let has_another = others.iter().any(|owner| owner.controller == Some(true));
-    let wanted: Vec<OwnerReference> = owner(set, pod, fate).filter(|_| !has_another).into_iter().collect();
-    if ours.into_iter().eq(&wanted) {
-        return None;
+    let has_policy = [when_scaled(set), when_deleted(set)].contains(&"Delete");
+    if has_another && has_policy && pod_uid.is_none() {
+        let message =
+            format!("Claim {} has another controller, so the retention policy does not apply", meta::name(claim));
+        plan.warn(&meta::reference(set.view.stateful_set), "ConflictingController", message);
     }
-    let owners: Vec<&OwnerReference> = others.into_iter().chain(&wanted).collect();
-    let patch = json!({"metadata": {"ownerReferences": owners}});
-    Some(Action::update(claim, patch).into())
+
+    let wanted = owner(set, ordinal).filter(|_| !has_another);
+    if !ours.into_iter().eq(&wanted) {
+        let owners: Vec<&OwnerReference> = others.into_iter().chain(&wanted).collect();
+        plan.request(Action::update(claim, json!({"metadata": {"ownerReferences": owners}})));
+    }
+    plan
 }
 
 #[cfg(test)]

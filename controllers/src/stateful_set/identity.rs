@@ -18,8 +18,8 @@ const POD_INDEX: &str = "apps.kubernetes.io/pod-index";
 const REVISION: &str = "controller-revision-hash";
 
 /// The name of a pod.
-pub(super) fn pod_name(set: &str, ordinal: i64) -> String {
-    format!("{set}-{ordinal}")
+pub(super) fn pod_name(set: &Set<'_>, ordinal: i64) -> String {
+    format!("{}-{ordinal}", name(set.view.stateful_set))
 }
 
 /// The ordinal that a set gives with this name; it gives none with leading zeros.
@@ -41,7 +41,7 @@ pub(super) fn create(set: &Set<'_>, ordinal: i64) -> PlannedRequest {
     let set_name = name(set.view.stateful_set);
     let pod_name = pod.metadata.name.clone().unwrap_or_default();
     let about = meta::reference(set.view.stateful_set);
-    let what = format!("create Pod {pod_name} in StatefulSet {set_name}");
+    let what = format!("Create Pod {pod_name} in StatefulSet {set_name}");
     PlannedRequest::from(Action::create(&pod))
         .say(normal(&about, "SuccessfulCreate", format!("{what} successful")))
         .complain(warning(&about, "FailedCreate", format!("{what} failed error: ")))
@@ -51,7 +51,7 @@ pub(super) fn create(set: &Set<'_>, ordinal: i64) -> PlannedRequest {
 pub(super) fn pod(set: &Set<'_>, ordinal: i64) -> Pod {
     let metadata = set.metadata();
     let set_name = name(set.view.stateful_set);
-    let name = pod_name(set_name, ordinal);
+    let name = pod_name(set, ordinal);
     let revision = set.revision_of(ordinal);
     let mut template = revision.template.clone();
     let labels = template.metadata.get_or_insert_default().labels.get_or_insert_default();
@@ -84,7 +84,7 @@ pub(super) fn repair(ordinal: i64, pod: &PodView<'_>) -> Option<PlannedRequest> 
 pub(super) fn delete(set: &Set<'_>, pod: &PodView<'_>, reason: &'static str) -> PlannedRequest {
     let header = pod.object.header();
     let about = meta::reference(set.view.stateful_set);
-    let what = format!("delete Pod {} in StatefulSet {}", header.name, name(set.view.stateful_set));
+    let what = format!("Delete Pod {} in StatefulSet {}", header.name, name(set.view.stateful_set));
     PlannedRequest::from(Deletion::new(PODS, pod.object, reason).while_owned_as_observed())
         .say(normal(&about, "SuccessfulDelete", format!("{what} successful")))
         .complain(warning(&about, "FailedDelete", format!("{what} failed error: ")))

@@ -16,7 +16,8 @@ use crate::shared::pod_control::{Owner, PodView};
 pub(super) struct Own<'a> {
     pub(super) pods: Vec<PodView<'a>>,
     pub(super) revisions: Vec<&'a ControllerRevision>,
-    pub(super) claims: Vec<PlannedRequest>,
+    pub(super) adoptions: Vec<PlannedRequest>,
+    pub(super) releases: Vec<PlannedRequest>,
 }
 
 /// A pod belongs by its name and its labels; a set on its way out takes nothing in and lets nothing go.
@@ -33,10 +34,10 @@ pub(super) fn claim<'a>(view: &View<'a>, selector: &LabelSelector) -> Own<'a> {
         match meta::controller_uid(pod.object) {
             Some(owner) if owner == uid && matches => own.pods.push(*pod),
             Some(owner) if owner == uid && !leaving => {
-                own.claims.push(set.release(PODS, pod.object));
+                own.releases.push(set.release(PODS, pod.object));
             }
             None if matches && !leaving && pod.digest.deletion.is_none() => {
-                own.claims.push(set.adopt(PODS, pod.object));
+                own.adoptions.push(set.adopt(PODS, pod.object));
             }
             _ => {}
         }
@@ -49,7 +50,7 @@ pub(super) fn claim<'a>(view: &View<'a>, selector: &LabelSelector) -> Own<'a> {
                 && meta::selects_labels(selector, &labels)
                 && revision.metadata.deletion_timestamp.is_none() =>
             {
-                own.claims.push(adopt_revision(view, revision));
+                own.adoptions.push(adopt_revision(view, revision));
             }
             _ => {}
         }

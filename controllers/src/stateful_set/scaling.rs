@@ -1,103 +1,95 @@
 //! Creates missing pods, replaces finished ones and deletes excess ones.
 
-use client::event_recorder::Event;
+use std::ops::Range;
 
-use super::claims::{self, Fate};
-use super::{Next, Set, identity, name};
-use crate::framework::plan::{Burst, Plan, PlannedRequest};
+use super::{Set, claims, identity};
+use crate::framework::plan::{Burst, Plan};
 use crate::pod_digest::Phase;
 use crate::shared::pod_control::PodView;
 
 /// As upstream: so many pods of a parallel set are made at a time.
 const BURST: usize = 500;
 
-/// What is done about the pods that there should be.
-#[derive(Default)]
-struct Moves {
-    removals: Vec<PlannedRequest>,
-    claims: Vec<PlannedRequest>,
-    creations: Vec<PlannedRequest>,
-    repairs: Vec<PlannedRequest>,
-    events: Vec<Event>,
-    burst: Burst,
+/// Creates the missing pods of these ordinals, from the lowest up.
+///
+/// The pods that have their claims come first, so no refused claim holds them up. The others need them: a pod that was refused has
+/// its claims by the next plan, and then keeps further claims from being made in vain.
+pub(super) fn fill(plan: &mut Plan, set: &Set<'_>, ordinals: Range<i64>, burst: &mut Burst) {
+    // There may be two billion of them.
+    let ordinals = ordinals.take(set.view.pods.len() + set.claims.len() + BURST);
+    let vacant = ordinals.filter(|ordinal| !set.pods.contains_key(ordinal) && !set.taken.contains(ordinal));
+    let unhindered = vacant.filter(|ordinal| !claims::hinder(set, *ordinal));
+    let (mut with_claims, mut without_claims): (Vec<_>, Vec<_>) =
+        unhindered.partition(|ordinal| claims::exist(set, *ordinal));
+    with_claims.truncate(BURST);
+    without_claims.truncate(BURST - with_claims.len());
+
+    // Upstream's slow start counts the pods that exist, too: its batches are the ordinals 0, 1 to 2, 3 to 6 and so on.
+    let batch_of = |ordinal: &i64| (ordinal - set.range.start + 1).ilog2();
+    for batch in with_claims.chunk_by(|left, right| batch_of(left) == batch_of(right)) {
+        plan.together(batch.iter().map(|ordinal| create(set, *ordinal, burst)));
+    }
+    plan.slow_start(without_claims.iter().map(|ordinal| create(set, *ordinal, burst)));
 }
 
-/// From the lowest ordinal up. An ordered set waits at the first pod that is not there and available.
-pub(super) fn fill(plan: &mut Plan, set: &Set<'_>) -> Next {
-    let mut moves = Moves::default();
-    let mut next = Next::Go;
-    for ordinal in set.range.clone() {
-        let waits = match set.pods.get(&ordinal) {
-            None => moves.create(set, ordinal),
-            Some(pod) => moves.tend(set, ordinal, pod),
-        };
-        if waits == Next::Wait && set.is_ordered() {
-            next = Next::Wait;
-            break;
-        }
-        if moves.creations.len() == BURST || moves.burst.is_full() {
-            break;
-        }
+/// A pod needs its own claims, but not their owners.
+fn create(set: &Set<'_>, ordinal: i64, burst: &mut Burst) -> Plan {
+    if burst.is_full() {
+        return Plan::default();
     }
-    moves.burst.go_on(plan);
-    plan.events.extend(moves.events);
-    plan.together(moves.repairs);
-    plan.together(moves.removals);
-    plan.slow_start(moves.claims);
-    plan.slow_start(moves.creations);
-    next
+    let mut plan = Plan::of(claims::missing(set, ordinal, burst));
+    plan.together(burst.take([identity::create(set, ordinal)]));
+    plan.independent(claims::settle_owners(set, ordinal));
+    plan
 }
 
-impl Moves {
-    fn create(&mut self, set: &Set<'_>, ordinal: i64) -> Next {
-        let pod = identity::pod_name(name(set.view.stateful_set), ordinal);
-        if !set.taken.contains(&ordinal) && !claims::hinder(set, &pod) {
-            self.claims.extend(claims::missing(set, &pod, &mut self.burst));
-            self.creations.extend(self.burst.take([identity::create(set, ordinal)]));
-        }
-        Next::Wait
+/// Deletes a pod that has ended, so that it is made again. Mends the labels and the claims of any other.
+pub(super) fn tend(set: &Set<'_>, ordinal: i64, pod: &PodView<'_>, burst: &mut Burst) -> Plan {
+    let leaves = pod.digest.deletion.is_some();
+    if pod.digest.is_finished() && !leaves {
+        let mut plan = remove(set, ordinal, pod, "it has ended, and its StatefulSet recreates it");
+        plan.events.push(identity::recreating(set, pod));
+        return plan;
     }
 
-    fn tend(&mut self, set: &Set<'_>, ordinal: i64, pod: &PodView<'_>) -> Next {
-        let leaves = pod.digest.deletion.is_some();
-        if pod.digest.is_finished() {
-            if !leaves {
-                self.events.push(identity::recreating(set, pod));
-                self.removals.push(identity::delete(set, pod, "it has ended, and its StatefulSet recreates it"));
-            }
-            return Next::Wait;
-        }
-        if pod.digest.phase == Phase::Pending && !leaves {
-            self.claims.extend(claims::missing(set, &pod.object.header().name, &mut self.burst));
-        }
-        let next = if leaves || !set.is_available(pod) { Next::Wait } else { Next::Go };
-        if !leaves && (next == Next::Go || !set.is_ordered()) {
-            self.repairs.extend(identity::repair(ordinal, pod));
-            self.repairs.extend(claims::settle_owners(set, pod, Fate::Stays));
-        }
-        next
+    let mut plan = Plan::default();
+    let is_pending = pod.digest.phase == Phase::Pending && !leaves;
+    let is_awaited = set.is_ordered() && !set.works(pod);
+    if is_pending {
+        plan.independent(Plan::of(claims::missing(set, ordinal, burst)));
     }
+    if !is_awaited && !leaves {
+        plan.independent(Plan::of(identity::repair(ordinal, pod)));
+    }
+    // A set that grows again in time keeps the claims that it had given to a pod.
+    if !is_awaited || is_pending || claims::go_with_pod(set, ordinal) {
+        plan.independent(claims::settle_owners(set, ordinal));
+    }
+    plan
+}
+
+/// Deletes a pod, once it takes along exactly the claims that the retention policy wants it to.
+pub(super) fn remove(set: &Set<'_>, ordinal: i64, pod: &PodView<'_>, reason: &'static str) -> Plan {
+    let mut plan = Plan::default();
+    if !set.range.contains(&ordinal) || claims::go_with_pod(set, ordinal) {
+        plan = claims::settle_owners(set, ordinal);
+    }
+    plan.request(identity::delete(set, pod, reason));
+    plan
 }
 
 /// From the highest ordinal down. An ordered set takes one, and waits until it is gone.
-pub(super) fn shrink(plan: &mut Plan, set: &Set<'_>) -> Next {
-    let reason = "its StatefulSet has no replica of this ordinal";
-    let condemned = || set.pods.iter().rev().filter(|(ordinal, _)| !set.range.contains(ordinal)).map(|(_, pod)| pod);
-    let owners = condemned().flat_map(|pod| claims::settle_owners(set, pod, Fate::IsCondemned));
-    plan.together(owners);
-    if !set.is_ordered() {
-        let present = condemned().filter(|pod| pod.digest.deletion.is_none());
-        plan.together(present.map(|pod| identity::delete(set, pod, reason)));
-        return Next::Go;
-    }
-    let Some(highest) = condemned().next() else { return Next::Go };
-    let is_well = |pod: &PodView<'_>| set.is_available(pod) && pod.digest.deletion.is_none();
-    // Of those that are not well, upstream begins with the lowest.
-    let lowest_ill = condemned().rfind(|pod| !is_well(pod));
-    let may_go =
-        is_well(highest) || lowest_ill.is_some_and(|ill| ill.object.header().uid == highest.object.header().uid);
-    if highest.digest.deletion.is_none() && may_go {
-        plan.request(identity::delete(set, highest, reason));
-    }
-    Next::Wait
+pub(super) fn shrink(set: &Set<'_>) -> Plan {
+    let condemned = || set.pods.iter().rev().filter(|(ordinal, _)| !set.range.contains(ordinal));
+    // Of those that do not work, upstream begins with the lowest.
+    let lowest_broken = condemned().rfind(|(_, pod)| !set.works(pod)).map(|(ordinal, _)| ordinal);
+
+    Plan::of(condemned().enumerate().map(|(position, (ordinal, pod))| {
+        let is_next = position == 0 && (set.works(pod) || lowest_broken == Some(ordinal));
+        if pod.digest.deletion.is_none() && (is_next || !set.is_ordered()) {
+            remove(set, *ordinal, pod, "its StatefulSet has no replica of this ordinal")
+        } else {
+            claims::settle_owners(set, *ordinal)
+        }
+    }))
 }

@@ -5,6 +5,7 @@ use crate::testing::check;
 
 mod fixture;
 mod history;
+mod refusals;
 mod storage;
 mod updates;
 
@@ -33,7 +34,7 @@ fn pods_come_one_by_one_and_each_waits_for_the_one_before() {
         &set,
         expect![[r#"
         create pods a/web-0 labels={"app":"web","apps.kubernetes.io/pod-index":"0","controller-revision-hash":"web-v1","statefulset.kubernetes.io/pod-name":"web-0"}
-          say Normal SuccessfulCreate on web: create Pod web-0 in StatefulSet web successful
+          say Normal SuccessfulCreate on web: Create Pod web-0 in StatefulSet web successful
         patch statefulsets.apps/status a/web {"status":{"availableReplicas":0,"collisionCount":0,"currentRevision":"web-v1","observedGeneration":1,"updateRevision":"web-v1"}}
     "#]],
     );
@@ -51,7 +52,7 @@ fn pods_come_one_by_one_and_each_waits_for_the_one_before() {
         &(set.clone() + &running(0, "v1")),
         expect![[r#"
         create pods a/web-1 labels={"app":"web","apps.kubernetes.io/pod-index":"1","controller-revision-hash":"web-v1","statefulset.kubernetes.io/pod-name":"web-1"}
-          say Normal SuccessfulCreate on web: create Pod web-1 in StatefulSet web successful
+          say Normal SuccessfulCreate on web: Create Pod web-1 in StatefulSet web successful
         patch statefulsets.apps/status a/web {"status":{"availableReplicas":1,"collisionCount":0,"currentReplicas":1,"currentRevision":"web-v1","observedGeneration":1,"readyReplicas":1,"replicas":1,"updateRevision":"web-v1","updatedReplicas":1}}
     "#]],
     );
@@ -77,9 +78,9 @@ fn a_parallel_set_makes_all_pods_at_once() {
         &(set + &unready(1, "v1")),
         expect![[r#"
         create pods a/web-0 labels={"app":"web","apps.kubernetes.io/pod-index":"0","controller-revision-hash":"web-v1","statefulset.kubernetes.io/pod-name":"web-0"}
-          say Normal SuccessfulCreate on web: create Pod web-0 in StatefulSet web successful
+          say Normal SuccessfulCreate on web: Create Pod web-0 in StatefulSet web successful
         create pods a/web-2 labels={"app":"web","apps.kubernetes.io/pod-index":"2","controller-revision-hash":"web-v1","statefulset.kubernetes.io/pod-name":"web-2"}
-          say Normal SuccessfulCreate on web: create Pod web-2 in StatefulSet web successful
+          say Normal SuccessfulCreate on web: Create Pod web-2 in StatefulSet web successful
         patch statefulsets.apps/status a/web {"status":{"availableReplicas":0,"collisionCount":0,"currentReplicas":1,"currentRevision":"web-v1","observedGeneration":1,"replicas":1,"updateRevision":"web-v1","updatedReplicas":1}}
     "#]],
     );
@@ -94,7 +95,7 @@ fn ordinals_begin_where_the_set_says() {
         &(set + &running(5, "v1") + &running(4, "v1")),
         expect![[r#"
         create pods a/web-6 labels={"app":"web","apps.kubernetes.io/pod-index":"6","controller-revision-hash":"web-v1","statefulset.kubernetes.io/pod-name":"web-6"}
-          say Normal SuccessfulCreate on web: create Pod web-6 in StatefulSet web successful
+          say Normal SuccessfulCreate on web: Create Pod web-6 in StatefulSet web successful
         patch statefulsets.apps/status a/web {"status":{"availableReplicas":2,"collisionCount":0,"currentReplicas":2,"currentRevision":"web-v1","observedGeneration":1,"readyReplicas":2,"replicas":2,"updateRevision":"web-v1","updatedReplicas":2}}
     "#]],
     );
@@ -123,7 +124,7 @@ fn the_highest_pod_goes_first_and_the_next_waits_until_it_is_gone() {
         &(three.clone() + &running(2, "v1")),
         expect![[r#"
         delete pods a/web-2
-          say Normal SuccessfulDelete on web: delete Pod web-2 in StatefulSet web successful
+          say Normal SuccessfulDelete on web: Delete Pod web-2 in StatefulSet web successful
         patch statefulsets.apps/status a/web {"status":{"availableReplicas":3,"collisionCount":0,"currentReplicas":3,"currentRevision":"web-v1","observedGeneration":1,"readyReplicas":3,"replicas":3,"updateRevision":"web-v1","updatedReplicas":3}}
     "#]],
     );
@@ -142,7 +143,7 @@ fn the_highest_pod_goes_first_and_the_next_waits_until_it_is_gone() {
         &three,
         expect![[r#"
         delete pods a/web-1
-          say Normal SuccessfulDelete on web: delete Pod web-1 in StatefulSet web successful
+          say Normal SuccessfulDelete on web: Delete Pod web-1 in StatefulSet web successful
         patch statefulsets.apps/status a/web {"status":{"availableReplicas":2,"collisionCount":0,"currentReplicas":2,"currentRevision":"web-v1","observedGeneration":1,"readyReplicas":2,"replicas":2,"updateRevision":"web-v1","updatedReplicas":2}}
     "#]],
     );
@@ -167,7 +168,7 @@ fn of_pods_that_are_not_well_the_lowest_goes_first_as_upstream() {
         &(set.clone() + &running(1, "v1") + &unready(2, "v1")),
         expect![[r#"
         delete pods a/web-2
-          say Normal SuccessfulDelete on web: delete Pod web-2 in StatefulSet web successful
+          say Normal SuccessfulDelete on web: Delete Pod web-2 in StatefulSet web successful
         patch statefulsets.apps/status a/web {"status":{"availableReplicas":2,"collisionCount":0,"currentReplicas":3,"currentRevision":"web-v1","observedGeneration":1,"readyReplicas":2,"replicas":3,"updateRevision":"web-v1","updatedReplicas":3}}
     "#]],
     );
@@ -190,9 +191,9 @@ fn a_parallel_set_takes_away_all_at_once() {
         &(set + &running(0, "v1") + &unready(1, "v1") + &running(2, "v1")),
         expect![[r#"
         delete pods a/web-2
-          say Normal SuccessfulDelete on web: delete Pod web-2 in StatefulSet web successful
+          say Normal SuccessfulDelete on web: Delete Pod web-2 in StatefulSet web successful
         delete pods a/web-1
-          say Normal SuccessfulDelete on web: delete Pod web-1 in StatefulSet web successful
+          say Normal SuccessfulDelete on web: Delete Pod web-1 in StatefulSet web successful
         patch statefulsets.apps/status a/web {"status":{"availableReplicas":2,"collisionCount":0,"currentReplicas":3,"currentRevision":"web-v1","observedGeneration":1,"readyReplicas":2,"replicas":3,"updateRevision":"web-v1","updatedReplicas":3}}
     "#]],
     );
@@ -208,7 +209,7 @@ fn a_pod_that_ended_is_deleted_and_made_anew() {
         &ended("Failed"),
         expect![[r#"
         delete pods a/web-0
-          say Normal SuccessfulDelete on web: delete Pod web-0 in StatefulSet web successful
+          say Normal SuccessfulDelete on web: Delete Pod web-0 in StatefulSet web successful
         patch statefulsets.apps/status a/web {"status":{"availableReplicas":0,"collisionCount":0,"currentReplicas":1,"currentRevision":"web-v1","observedGeneration":1,"replicas":1,"updateRevision":"web-v1","updatedReplicas":1}}
         say Warning RecreatingFailedPod on web: StatefulSet a/web is recreating failed Pod web-0
     "#]],
@@ -219,7 +220,7 @@ fn a_pod_that_ended_is_deleted_and_made_anew() {
         &ended("Succeeded"),
         expect![[r#"
         delete pods a/web-0
-          say Normal SuccessfulDelete on web: delete Pod web-0 in StatefulSet web successful
+          say Normal SuccessfulDelete on web: Delete Pod web-0 in StatefulSet web successful
         patch statefulsets.apps/status a/web {"status":{"availableReplicas":0,"collisionCount":0,"currentReplicas":1,"currentRevision":"web-v1","observedGeneration":1,"replicas":1,"updateRevision":"web-v1","updatedReplicas":1}}
         say Normal RecreatingTerminatedPod on web: StatefulSet a/web is recreating terminated Pod web-0
     "#]],
@@ -293,11 +294,11 @@ fn pods_are_taken_in_and_let_go_by_name_and_labels() {
         SET,
         &(set + &unlabelled),
         expect![[r#"
-        patch pods a/web-0 {"metadata":{"labels":{"statefulset.kubernetes.io/pod-name":"web-0"},"resourceVersion":"10"}}
-        create pods a/web-1 labels={"app":"web","apps.kubernetes.io/pod-index":"1","controller-revision-hash":"web-v1","statefulset.kubernetes.io/pod-name":"web-1"}
-          say Normal SuccessfulCreate on web: create Pod web-1 in StatefulSet web successful
-        patch statefulsets.apps/status a/web {"status":{"availableReplicas":1,"collisionCount":0,"currentReplicas":1,"currentRevision":"web-v1","observedGeneration":1,"readyReplicas":1,"replicas":1,"updateRevision":"web-v1","updatedReplicas":1}}
-    "#]],
+            create pods a/web-1 labels={"app":"web","apps.kubernetes.io/pod-index":"1","controller-revision-hash":"web-v1","statefulset.kubernetes.io/pod-name":"web-1"}
+              say Normal SuccessfulCreate on web: Create Pod web-1 in StatefulSet web successful
+            patch pods a/web-0 {"metadata":{"labels":{"statefulset.kubernetes.io/pod-name":"web-0"},"resourceVersion":"10"}}
+            patch statefulsets.apps/status a/web {"status":{"availableReplicas":1,"collisionCount":0,"currentReplicas":1,"currentRevision":"web-v1","observedGeneration":1,"readyReplicas":1,"replicas":1,"updateRevision":"web-v1","updatedReplicas":1}}
+        "#]],
     );
 }
 

@@ -128,8 +128,10 @@ fn an_old_pod_that_is_not_available_is_one_of_those_that_are_missing() {
 fn with_a_surge_a_pod_on_its_way_out_holds_nobody_up() {
     let surge = ROLLING.replace("maxUnavailable: 1, maxSurge: 0", "maxUnavailable: 0, maxSurge: 1");
     let leaving = "deletionTimestamp: '2026-01-01T00:09:50Z', deletionGracePeriodSeconds: 30";
-    let pods =
-        pod("a", "n1", "new", leaving, READY) + &pod("b", "n2", "old", "", READY) + &pod("c", "n3", "old", "", READY);
+    let pods = pod("a", "n1", "new", leaving, READY)
+        + &pod("a2", "n1", "new", "", UNREADY)
+        + &pod("b", "n2", "old", "", READY)
+        + &pod("c", "n3", "old", "", READY);
     check_three(
         &surge,
         &pods,
@@ -207,4 +209,12 @@ fn on_delete_nothing_is_replaced_by_itself() {
         nothing to do
     "#]],
     );
+}
+
+#[test]
+fn with_a_surge_a_terminating_pod_is_replaced_at_once() {
+    let surge = ROLLING.replace("maxUnavailable: 1, maxSurge: 0", "maxUnavailable: 0, maxSurge: 1");
+    let leaving = pod("a", "n1", "new", "deletionTimestamp: '2026-01-01T00:09:50Z'", READY);
+    let given = set(&surge, "") + &present() + &node("n1", "") + &leaving;
+    crate::testing::check_lines(&super::CONTROLLER, "daemonsets a/log", &[given], &["create pods", "say", "status"]);
 }

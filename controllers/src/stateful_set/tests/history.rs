@@ -4,8 +4,9 @@ use expect_test::expect;
 
 use super::SET;
 use super::fixture::{OWNER, Sts, revision, running};
+use crate::framework::plan::Action;
 use crate::stateful_set::CONTROLLER;
-use crate::testing::check;
+use crate::testing::{caches, check, plan_for};
 
 #[test]
 fn a_template_that_comes_back_becomes_the_newest() {
@@ -42,7 +43,7 @@ fn a_name_that_is_taken_is_counted_and_the_next_try_has_another() {
         SET,
         &(Sts::new(1).build() + &taken),
         expect![[r#"
-            patch statefulsets.apps/status a/web {"status":{"collisionCount":1}}
+            patch statefulsets.apps/status a/web {"metadata":{"resourceVersion":"10"},"status":{"collisionCount":1}}
         "#]],
     );
     check(
@@ -94,4 +95,31 @@ fn the_oldest_revisions_go_when_there_are_too_many_and_none_that_a_pod_has() {
         patch statefulsets.apps/status a/web {"status":{"currentReplicas":null}}
     "#]],
     );
+}
+
+/// The last plan of a set whose new revisions are all changed like this.
+fn plan_with_webhook(mutate: fn(&mut serde_json::Value)) -> String {
+    let mut revisions = String::new();
+    for collisions in 0..10 {
+        let set = Sts::new(1).status(&format!("replicas: 0, collisionCount: {collisions}")).build();
+        let plan = |revisions: &str| plan_for(&caches(&format!("{set}{revisions}")), &CONTROLLER, SET);
+        let creation = plan(&revisions).into_requests().next().unwrap();
+        let Action::Create { mut body, .. } = creation.action else { panic!("no revision is created") };
+        mutate(&mut body);
+        revisions = format!("{revisions}\n---\n{body}");
+
+        let plan = plan(&revisions).to_string();
+        if !plan.contains(&format!("\"collisionCount\":{}", collisions + 1)) {
+            return plan;
+        }
+    }
+    panic!("revisions are made without end");
+}
+
+#[test]
+fn revisions_that_a_webhook_changes_are_not_made_without_end() {
+    let plan = plan_with_webhook(|revision| revision["data"]["spec"]["template"]["spec"]["hostname"] = "h".into());
+    assert!(plan.contains("create pods a/web-0") && plan.contains("Warning TooManyCollisions"), "{plan}");
+    let plan = plan_with_webhook(|revision| revision["metadata"]["ownerReferences"][0]["uid"] = "other".into());
+    assert!(plan.starts_with("say Warning TooManyCollisions"), "{plan}");
 }

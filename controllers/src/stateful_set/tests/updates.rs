@@ -26,7 +26,7 @@ fn an_update_goes_from_the_highest_down_and_waits_for_each() {
         &(set.clone() + &old(0) + &old(1) + &old(2)),
         expect![[r#"
         delete pods a/web-2
-          say Normal SuccessfulDelete on web: delete Pod web-2 in StatefulSet web successful
+          say Normal SuccessfulDelete on web: Delete Pod web-2 in StatefulSet web successful
         patch statefulsets.apps/status a/web {"status":{"availableReplicas":3,"collisionCount":0,"currentReplicas":3,"observedGeneration":1,"readyReplicas":3}}
     "#]],
     );
@@ -36,7 +36,7 @@ fn an_update_goes_from_the_highest_down_and_waits_for_each() {
         &(set.clone() + &old(0) + &old(1)),
         expect![[r#"
         create pods a/web-2 labels={"app":"web","apps.kubernetes.io/pod-index":"2","controller-revision-hash":"web-v2","statefulset.kubernetes.io/pod-name":"web-2"}
-          say Normal SuccessfulCreate on web: create Pod web-2 in StatefulSet web successful
+          say Normal SuccessfulCreate on web: Create Pod web-2 in StatefulSet web successful
         patch statefulsets.apps/status a/web {"status":{"availableReplicas":2,"collisionCount":0,"currentReplicas":2,"observedGeneration":1,"readyReplicas":2,"replicas":2}}
     "#]],
     );
@@ -54,7 +54,7 @@ fn an_update_goes_from_the_highest_down_and_waits_for_each() {
         &(set.clone() + &old(0) + &old(1) + &new(2)),
         expect![[r#"
         delete pods a/web-1
-          say Normal SuccessfulDelete on web: delete Pod web-1 in StatefulSet web successful
+          say Normal SuccessfulDelete on web: Delete Pod web-1 in StatefulSet web successful
         patch statefulsets.apps/status a/web {"status":{"availableReplicas":3,"collisionCount":0,"currentReplicas":2,"observedGeneration":1,"readyReplicas":3,"updatedReplicas":1}}
     "#]],
     );
@@ -78,7 +78,7 @@ fn a_partition_keeps_lower_pods_at_the_old_template_even_when_they_are_made_anew
         &(set.clone() + &zero + &one + &running(2, "v1")),
         expect![[r#"
         delete pods a/web-2
-          say Normal SuccessfulDelete on web: delete Pod web-2 in StatefulSet web successful
+          say Normal SuccessfulDelete on web: Delete Pod web-2 in StatefulSet web successful
         patch statefulsets.apps/status a/web {"status":{"availableReplicas":3,"collisionCount":0,"currentReplicas":3,"observedGeneration":1,"readyReplicas":3}}
     "#]],
     );
@@ -96,7 +96,7 @@ fn a_partition_keeps_lower_pods_at_the_old_template_even_when_they_are_made_anew
         &(set.clone() + &zero + &running(2, "v2")),
         expect![[r#"
         create pods a/web-1 labels={"app":"web","apps.kubernetes.io/pod-index":"1","controller-revision-hash":"web-v1","statefulset.kubernetes.io/pod-name":"web-1"}
-          say Normal SuccessfulCreate on web: create Pod web-1 in StatefulSet web successful
+          say Normal SuccessfulCreate on web: Create Pod web-1 in StatefulSet web successful
         patch statefulsets.apps/status a/web {"status":{"availableReplicas":2,"collisionCount":0,"currentReplicas":1,"observedGeneration":1,"readyReplicas":2,"replicas":2,"updatedReplicas":1}}
     "#]],
     );
@@ -106,7 +106,7 @@ fn a_partition_keeps_lower_pods_at_the_old_template_even_when_they_are_made_anew
         &(set + &zero + &one),
         expect![[r#"
         create pods a/web-2 labels={"app":"web","apps.kubernetes.io/pod-index":"2","controller-revision-hash":"web-v2","statefulset.kubernetes.io/pod-name":"web-2"}
-          say Normal SuccessfulCreate on web: create Pod web-2 in StatefulSet web successful
+          say Normal SuccessfulCreate on web: Create Pod web-2 in StatefulSet web successful
         patch statefulsets.apps/status a/web {"status":{"availableReplicas":2,"collisionCount":0,"currentReplicas":2,"observedGeneration":1,"readyReplicas":2,"replicas":2}}
     "#]],
     );
@@ -130,7 +130,7 @@ fn pods_are_updated_when_somebody_deletes_them() {
         &(set + &zero + &one),
         expect![[r#"
         create pods a/web-2 labels={"app":"web","apps.kubernetes.io/pod-index":"2","controller-revision-hash":"web-v2","statefulset.kubernetes.io/pod-name":"web-2"}
-          say Normal SuccessfulCreate on web: create Pod web-2 in StatefulSet web successful
+          say Normal SuccessfulCreate on web: Create Pod web-2 in StatefulSet web successful
         patch statefulsets.apps/status a/web {"status":{"availableReplicas":2,"collisionCount":0,"currentReplicas":2,"observedGeneration":1,"readyReplicas":2,"replicas":2}}
     "#]],
     );
@@ -158,9 +158,9 @@ fn as_many_as_may_be_unavailable_are_updated_at_once() {
         &(set.clone() + &all),
         expect![[r#"
         delete pods a/web-2
-          say Normal SuccessfulDelete on web: delete Pod web-2 in StatefulSet web successful
+          say Normal SuccessfulDelete on web: Delete Pod web-2 in StatefulSet web successful
         delete pods a/web-1
-          say Normal SuccessfulDelete on web: delete Pod web-1 in StatefulSet web successful
+          say Normal SuccessfulDelete on web: Delete Pod web-1 in StatefulSet web successful
         patch statefulsets.apps/status a/web {"status":{"availableReplicas":3,"collisionCount":0,"currentReplicas":3,"observedGeneration":1,"readyReplicas":3}}
     "#]],
     );
@@ -172,7 +172,7 @@ fn as_many_as_may_be_unavailable_are_updated_at_once() {
         &(parallel + &one_is_new),
         expect![[r#"
         delete pods a/web-1
-          say Normal SuccessfulDelete on web: delete Pod web-1 in StatefulSet web successful
+          say Normal SuccessfulDelete on web: Delete Pod web-1 in StatefulSet web successful
         patch statefulsets.apps/status a/web {"status":{"availableReplicas":2,"collisionCount":0,"currentReplicas":2,"observedGeneration":1,"readyReplicas":2,"updatedReplicas":1}}
     "#]],
     );
@@ -196,7 +196,7 @@ fn a_broken_pod_of_the_old_template_stops_an_ordered_update_and_no_parallel_one(
         &(rolling(&parallel) + &pods),
         expect![[r#"
         delete pods a/web-1
-          say Normal SuccessfulDelete on web: delete Pod web-1 in StatefulSet web successful
+          say Normal SuccessfulDelete on web: Delete Pod web-1 in StatefulSet web successful
         patch statefulsets.apps/status a/web {"status":{"availableReplicas":2,"collisionCount":0,"currentReplicas":2,"observedGeneration":1,"readyReplicas":2,"updatedReplicas":1}}
     "#]],
     );
@@ -211,8 +211,19 @@ fn a_broken_pod_of_the_old_template_is_one_that_is_unavailable() {
         &(rolling(&parallel) + &unready(0, "v1") + &running(1, "v1") + &running(2, "v1")),
         expect![[r#"
         delete pods a/web-0
-          say Normal SuccessfulDelete on web: delete Pod web-0 in StatefulSet web successful
+          say Normal SuccessfulDelete on web: Delete Pod web-0 in StatefulSet web successful
         patch statefulsets.apps/status a/web {"status":{"availableReplicas":2,"collisionCount":0,"currentReplicas":3,"observedGeneration":1,"readyReplicas":2}}
     "#]],
     );
+}
+
+#[test]
+fn without_a_partition_a_lost_pod_that_the_update_has_not_reached_keeps_its_template() {
+    let set = rolling("updateStrategy: {type: RollingUpdate}");
+    for (pods, created) in [
+        (running(1, "v1") + &unready(2, "v2"), "create pods a/web-0…web-v1"),
+        (running(0, "v1") + &running(1, "v1"), "create pods a/web-2…web-v2"),
+    ] {
+        crate::testing::check_lines(&CONTROLLER, SET, &[set.clone() + &pods], &[created, "say", "status"]);
+    }
 }
