@@ -181,12 +181,11 @@ async fn send_and_record(
     recorder: &EventRecorder,
     planned: PlannedRequest,
 ) -> Result<Option<Expected>, Failed> {
-    let is_deletion = matches!(planned.action, Action::Delete(_));
     let outcome = send(acting, planned.action).await;
     match (&outcome, planned.on_success, planned.on_failure) {
         (Ok(_), Some(event), _) => recorder.record(event),
         // The object has changed, so the controller decides again.
-        (Err(Failed { failure, .. }), ..) if is_deletion && failure.reason == "Conflict" => {}
+        (Err(Failed { failure, .. }), ..) if failure.reason == "Conflict" => {}
         (Err(Failed { failure, .. }), _, Some(event)) => {
             let message = format!("{}{}", event.message, failure.message);
             recorder.record(Event { message, ..event });
