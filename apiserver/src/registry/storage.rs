@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use store::{
     Proposal, Store, View,
     etcdserverpb::{
-        Compare, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+        Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
         compare::{CompareResult, CompareTarget, TargetUnion},
         request_op::Request,
         response_op::Response,
@@ -303,8 +303,8 @@ impl Storage {
         if let Some(id) = shared(&self.0.leases.lock()) {
             return Ok(id);
         }
-        let request = LeaseGrantRequest { ttl: i64::from(seconds) + 60, id: 0 };
-        let id = self.0.store.lease_grant(request).await.map_err(|error| self.explain(error))?.id;
+        let ttl = i64::from(seconds) + 60;
+        let id = self.0.store.lease_grant_fixed(ttl).await.map_err(|error| self.explain(error))?;
         let mut leases = self.0.leases.lock();
         leases.retain(|(own, ..)| *own != seconds);
         leases.push((seconds, id, Instant::now()));

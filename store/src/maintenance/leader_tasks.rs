@@ -1,4 +1,6 @@
 //! The leader's periodic tasks: lease expiry, learner promotion, replacing lost voters, leaving a bad disk.
+//!
+//! The other members only keep the long times, so that these do not start again when one of them is elected.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,16 +14,20 @@ use proto::{etcdserverpb::LeaseRevokeRequest, raftpb::command};
 use tokio::{task::JoinSet, time::Instant};
 
 use crate::{
-    consensus::proposals::Proposal,
+    consensus::{progress::ALIVE, proposals::Proposal, replica::Replica},
     env::InjectedBug,
     error::Error,
     maintenance::{alarms::StateChecks, disk_handover::DiskHandover},
     membership::Cluster,
-    state_machine::lease::LeaseClock,
+    state_machine::lease::{FixedLeases, LeaseClock},
 };
 
 /// How often the leader looks. A lease lives this much longer at most.
 const TICK: Duration = Duration::from_millis(100);
+/// How often the other members look.
+const FOLLOWER_TICK: Duration = Duration::from_secs(1);
+/// A follower that has not looked for this long stood still.
+const STOOD_STILL: Duration = Duration::from_secs(5);
 /// Leases revoked at once, so that a mass expiry does not crowd out everybody else's requests.
 const REVOCATIONS_MAX: usize = 64;
 /// A change of the voters takes two entries of the log; one that takes longer was left by its leader.
@@ -33,7 +39,7 @@ const IN_SYNC_FOR: Duration = Duration::from_secs(1);
 /// A leader that no quorum has acknowledged for this long has lost it.
 const QUORUM_SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// The leader's loop; idle on other members.
+/// The loop of every member.
 pub(crate) async fn run(cluster: Weak<Cluster>) {
     let mut ticks = crate::polls::every(TICK);
     let mut revocations = JoinSet::new();
@@ -41,42 +47,48 @@ pub(crate) async fn run(cluster: Weak<Cluster>) {
     let mut changing_since: Option<Instant> = None;
     let mut checks = StateChecks::default();
     let mut lost = LostVoters::default();
+    let mut fixed = FixedLeases::default();
     let mut handover = DiskHandover::default();
     loop {
         ticks.tick().await;
         let Some(cluster) = cluster.upgrade() else { return };
         while revocations.try_join_next().is_some() {}
         let leadership = *cluster.replica.leadership.borrow();
+        let view = cluster.replica.state.view();
+        fixed.observe(&view, Instant::now());
+        drop(view);
+        lost.observe(&cluster.replica, leadership.acting);
         if !leadership.acting {
             let ended = cluster.lessor.leases.lock().take();
             // Not under the lock either.
             drop(ended);
             (in_sync_since, changing_since) = (None, None);
-            lost = LostVoters::default();
             checks.rest();
 
             let mut leadership = cluster.replica.leadership.clone();
             drop(cluster);
-            if leadership.wait_for(|now| now.acting).await.is_err() {
-                return;
+            tokio::select! {
+                biased;
+                elected = leadership.wait_for(|now| now.acting) => if elected.is_err() { return },
+                () = crate::polls::wait(FOLLOWER_TICK) => {}
             }
             continue;
         }
-        expire_leases(&cluster, leadership.term, &mut revocations);
+        expire_leases(&cluster, leadership.term, &fixed, &mut revocations);
         checks.look(&cluster);
+        lost.replace_one(&cluster).await;
         finish_change(&cluster, &mut changing_since).await;
         promote_learners(&cluster, &mut in_sync_since).await;
         retire_previous_selves(&cluster).await;
-        lost.look(&cluster).await;
         handover.look(&cluster).await;
     }
 }
 
-fn expire_leases(cluster: &Arc<Cluster>, term: u64, revocations: &mut JoinSet<()>) {
+fn expire_leases(cluster: &Arc<Cluster>, term: u64, fixed: &FixedLeases, revocations: &mut JoinSet<()>) {
     let now = Instant::now();
     if cluster.lessor.leases.lock().as_ref().is_none_or(|clock| clock.term() != term) {
         // Neither is made or freed under the lock, for which whoever renews a lease waits: there may be very many of them.
-        let begun = LeaseClock::new(term, &cluster.replica.state.view(), now);
+        let begun = LeaseClock::new(term, &cluster.replica.state.view(), fixed, now);
         let ended = cluster.lessor.leases.lock().replace(begun);
         drop(ended);
     }
@@ -161,25 +173,43 @@ async fn retire_previous_selves(cluster: &Cluster) {
     }
 }
 
-/// Voters that are silent. A member that has just begun to lead counts from then: what its predecessor heard it cannot know.
+/// Voters that are silent. Each member counts what it has observed itself: what others heard it cannot know.
 #[derive(Default)]
 struct LostVoters {
     silent_since: BTreeMap<u64, Instant>,
+    /// The last look, if this member was a follower then. A leader that stands still loses its quorum instead.
+    followed_at: Option<Instant>,
 }
 
 impl LostVoters {
+    /// The leader goes by its heartbeats, and the others by their probes.
+    fn observe(&mut self, replica: &Replica, acting: bool) {
+        let now = Instant::now();
+        let stood_still = self.followed_at.is_some_and(|at| now.duration_since(at) > STOOD_STILL);
+        self.followed_at = (!acting).then_some(now);
+        // The fault may be this member's own.
+        if stood_still || replica.lacks_leader() {
+            self.silent_since.clear();
+            return;
+        }
+
+        let latency = &replica.peers.latency;
+        let is_silent = |voter: &u64| match acting {
+            true => !replica.is_alive(*voter),
+            false => latency.silence(*voter).is_some_and(|silence| silence >= latency.at_least(ALIVE)),
+        };
+        let silent: BTreeSet<u64> = replica.raft.voter_ids().filter(is_silent).collect();
+        self.silent_since.retain(|voter, _| silent.contains(voter));
+        for voter in silent {
+            self.silent_since.entry(voter).or_insert(now);
+        }
+    }
+
     /// Gives the place of one lost voter to a learner in sync. Without a learner nothing changes: a voter that is silent
     /// today may be needed tomorrow.
-    async fn look(&mut self, cluster: &Cluster) {
-        let now = Instant::now();
-        let silent: BTreeSet<u64> =
-            cluster.replica.raft.voter_ids().filter(|voter| !cluster.replica.is_alive(*voter)).collect();
-        self.silent_since.retain(|voter, _| silent.contains(voter));
-        for voter in &silent {
-            self.silent_since.entry(*voter).or_insert(now);
-        }
+    async fn replace_one(&self, cluster: &Cluster) {
         let timeout = cluster.replica.config.timing.voter_lost;
-        let lost = self.silent_since.iter().find(|(_, since)| now.duration_since(**since) >= timeout);
+        let lost = self.silent_since.iter().find(|(_, since)| since.elapsed() >= timeout);
         let Some((lost, _)) = lost else { return };
         let Some(heir) = cluster.replica.heir() else { return };
         let lost = *lost;

@@ -34,6 +34,7 @@ use crate::{
     raft::type_config::MemberInfo,
     state_machine::{
         View,
+        lease::FIXED_IDS,
         watch::{WatchRange, WatchStream},
     },
 };
@@ -174,12 +175,23 @@ impl Store {
 
     /// Grants a lease; its id is drawn here when the request has none.
     pub async fn lease_grant(&self, mut request: LeaseGrantRequest) -> Result<LeaseGrantResponse, Error> {
-        if request.id == 0 {
-            request.id = i64::try_from(self.inner.replica.env.identifier() >> 1).unwrap_or(1).max(1);
+        if FIXED_IDS.contains(&request.id) {
+            return Err(Error::Invalid(format!("the lease IDs {FIXED_IDS:x?} are reserved: choose another, or 0")));
+        }
+        while request.id == 0 || FIXED_IDS.contains(&request.id) {
+            request.id = (self.inner.replica.env.identifier() >> 1).cast_signed();
         }
         let mut response = propose!(self, LeaseGrant(request), Proposal::default());
         self.sign(&mut response.header);
         Ok(response)
+    }
+
+    /// Grants a lease that cannot be renewed, and whose time goes on across changes of leader. Returns its id.
+    pub async fn lease_grant_fixed(&self, ttl: i64) -> Result<i64, Error> {
+        let offset = self.inner.replica.env.identifier().cast_signed() & (FIXED_IDS.end() - FIXED_IDS.start());
+        let request = LeaseGrantRequest { id: FIXED_IDS.start() + offset, ttl };
+        let response = propose!(self, LeaseGrant(request), Proposal::default());
+        Ok(response.id)
     }
 
     /// Ends a lease, and deletes its keys.

@@ -4,10 +4,14 @@
 //! is the leader's alone: its `LeaseClock` says which leases ran out, and starts over with full times on a new leader,
 //! so that a lease may live longer than its time to live, but never shorter. A clock counts for one term: what it says
 //! afterwards knows nothing of the renewals that another leader has granted.
+//!
+//! A *fixed* lease cannot be renewed, so there is nothing that a follower could have missed. Every member notes when it
+//! first saw one, and a new leader counts from then (docs/decisions/0174).
 
 use std::{
     cmp::Ordering,
     collections::{BTreeMap, BTreeSet},
+    ops::RangeInclusive,
     sync::Arc,
     time::Duration,
 };
@@ -28,6 +32,8 @@ use crate::{
 const TTL_SECONDS_MAX: i64 = 9_000_000_000;
 /// The shortest: longer than a change of leader takes.
 const TTL_SECONDS_MIN: i64 = 1;
+/// The ids of fixed leases. Stored leases have them, so the range never changes.
+pub(crate) const FIXED_IDS: RangeInclusive<i64> = 0x6669_7864_0000_0000..=0x6669_7864_ffff_ffff;
 
 /// One granted lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -164,6 +170,22 @@ impl Leases {
     }
 }
 
+/// When this member first saw each fixed lease, in whichever role. That is never before it was granted.
+#[derive(Debug, Default)]
+pub(crate) struct FixedLeases {
+    first_seen: BTreeMap<i64, Instant>,
+}
+
+impl FixedLeases {
+    pub(crate) fn observe(&mut self, view: &crate::state_machine::View, now: Instant) {
+        let granted = &view.leases_state().granted;
+        self.first_seen.retain(|id, _| granted.get(*id).is_some());
+        for lease in granted.iter_from(*FIXED_IDS.start()).take_while(|lease| FIXED_IDS.contains(&lease.id)) {
+            self.first_seen.entry(lease.id).or_insert(now);
+        }
+    }
+}
+
 /// When each lease runs out, on the leader. Pure: the time is always given.
 #[derive(Debug, Default)]
 pub struct LeaseClock {
@@ -176,10 +198,15 @@ pub struct LeaseClock {
 }
 
 impl LeaseClock {
-    /// Starts with every lease at its full time: what a new leader does.
-    pub fn new(term: u64, view: &crate::state_machine::View, now: Instant) -> Self {
+    /// Starts with every lease at its full time, except for the fixed ones: what a new leader does.
+    pub(crate) fn new(term: u64, view: &crate::state_machine::View, fixed: &FixedLeases, now: Instant) -> Self {
         let mut clock = Self { term, ..Self::default() };
         clock.observe(view, now);
+        for (id, first_seen) in &fixed.first_seen {
+            if let Some(lease) = clock.seen.get(*id) {
+                clock.arm(lease, *first_seen);
+            }
+        }
         clock
     }
 
@@ -219,12 +246,16 @@ impl LeaseClock {
         }
     }
 
-    /// Renews the lease, and returns its time to live, unless it does not exist or has run out.
+    /// Renews the lease, and returns its time to live, unless it does not exist or has run out. A fixed lease
+    /// keeps its deadline, and the result is the time that it has left.
     pub fn renew(&mut self, id: i64, now: Instant) -> Option<i64> {
         let lease = self.seen.get(id)?;
         // Renewing a lease whose revocation is on the way would promise what cannot be kept.
         if self.ending.contains(&id) || self.deadlines.get(&id).is_some_and(|deadline| *deadline <= now) {
             return None;
+        }
+        if FIXED_IDS.contains(&id) {
+            return self.remaining(id, now);
         }
         self.arm(lease, now);
         Some(lease.ttl)
@@ -285,7 +316,7 @@ mod tests {
     fn a_lease_that_is_granted_again_between_two_looks_has_its_full_time() {
         let (machine, start) = (StateMachine::new(), Instant::now());
         grant(&machine, 1, 7, 60);
-        let mut clock = LeaseClock::new(1, &machine.view(), start);
+        let mut clock = LeaseClock::new(1, &machine.view(), &FixedLeases::default(), start);
         revoke(&machine, 2, 7);
         grant(&machine, 3, 7, 60);
         clock.observe(&machine.view(), after(start, 59));
@@ -295,7 +326,7 @@ mod tests {
     #[test]
     fn a_lease_ends_when_it_is_not_renewed_and_cannot_be_renewed_after() {
         let (machine, start) = (StateMachine::new(), Instant::now());
-        let mut clock = LeaseClock::new(1, &machine.view(), start);
+        let mut clock = LeaseClock::new(1, &machine.view(), &FixedLeases::default(), start);
         grant(&machine, 1, 7, 10);
         grant(&machine, 2, 8, 10);
         clock.observe(&machine.view(), start);
@@ -312,12 +343,38 @@ mod tests {
     }
 
     #[test]
+    fn a_new_leader_counts_a_fixed_lease_from_when_it_first_saw_it() {
+        let (machine, start) = (StateMachine::new(), Instant::now());
+        let (early, late) = (*FIXED_IDS.start(), *FIXED_IDS.end());
+        let (below, above) = (early - 1, late + 1);
+        let mut fixed = FixedLeases::default();
+        for (index, id) in (1..).zip([early, below, above]) {
+            grant(&machine, index, id, 100);
+        }
+        fixed.observe(&machine.view(), start);
+        grant(&machine, 4, late, 100);
+        fixed.observe(&machine.view(), after(start, 30));
+
+        let elected = after(start, 90);
+        let mut clock = LeaseClock::new(2, &machine.view(), &fixed, elected);
+        let left = [early, late, below, above].map(|id| clock.remaining(id, elected).unwrap());
+        assert_eq!(left, [10, 40, 100, 100], "another leader may have renewed the last two");
+        assert_eq!(clock.renew(early, elected), Some(10));
+        assert!(clock.expired(after(start, 99), 9).is_empty());
+        assert_eq!(clock.expired(after(start, 100), 9), [early]);
+
+        revoke(&machine, 5, early);
+        fixed.observe(&machine.view(), after(start, 101));
+        assert_eq!(Vec::from_iter(fixed.first_seen.into_keys()), [late]);
+    }
+
+    #[test]
     fn a_new_leader_starts_with_full_times_and_forgets_what_is_revoked() {
         let (machine, start) = (StateMachine::new(), Instant::now());
         grant(&machine, 1, 7, 10);
         grant(&machine, 2, 8, i64::MAX / 4);
         assert!(machine.view().lease(8).is_none(), "a time to live beyond etcd's limit");
-        let mut clock = LeaseClock::new(1, &machine.view(), after(start, 60));
+        let mut clock = LeaseClock::new(1, &machine.view(), &FixedLeases::default(), after(start, 60));
         assert_eq!(clock.remaining(7, after(start, 60)), Some(10));
         revoke(&machine, 3, 7);
         clock.observe(&machine.view(), after(start, 61));

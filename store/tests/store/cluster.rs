@@ -249,6 +249,13 @@ impl Cluster {
         self.running().find_map(|store| store.leadership().borrow().leader).unwrap()
     }
 
+    /// Lets the leader lead for two seconds, and then hands over to the other one of members 1 and 2.
+    pub(crate) async fn swap_leader(&self) {
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        let successor = if self.leader().await == 1 { 2 } else { 1 };
+        until(async || self.store(1).move_leader(successor).await.is_ok()).await;
+    }
+
     /// Stops a member as a crash would.
     pub(crate) async fn kill(&mut self, id: u64) {
         let store = self.nodes.get_mut(&id).unwrap().store.take().unwrap();

@@ -148,3 +148,23 @@ async fn a_lease_is_kept_alive_at_any_member_and_outlives_the_leader() {
         assert!(left.ttl > 40 && left.keys == ["held"], "{left:?}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fixed_lease_expires_although_no_leader_lasts() {
+    let cluster = Cluster::three().await;
+    let store = cluster.store(1);
+    let asked = Instant::now();
+    let fixed = store.lease_grant_fixed(5).await.unwrap();
+    let renewable = store.lease_grant(LeaseGrantRequest { ttl: 5, id: 0 }).await.unwrap().id;
+    let reserved = store.lease_grant(LeaseGrantRequest { ttl: 5, id: fixed ^ 1 }).await;
+    assert!(matches!(reserved, Err(Error::Invalid(_))), "{reserved:?}");
+
+    until(async || {
+        store.lease_keep_alive(renewable).await.unwrap();
+        cluster.swap_leader().await;
+        store.view().lease(fixed).is_none()
+    })
+    .await;
+    assert!(asked.elapsed() > Duration::from_secs(5), "after {:?}", asked.elapsed());
+    assert!(store.view().lease(renewable).is_some());
+}

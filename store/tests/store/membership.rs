@@ -394,6 +394,27 @@ async fn a_learner_takes_the_place_of_a_lost_voter_and_not_before_it_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_lost_voter_is_replaced_although_no_leader_lasts() {
+    let mut cluster = Cluster::new();
+    cluster.timing.voter_lost = Duration::from_secs(5);
+    cluster.init().await;
+    for id in 2..=3 {
+        cluster.join(id).await;
+    }
+    cluster.until_voters(3).await;
+    cluster.kill(3).await;
+    let silent_since = Instant::now();
+    cluster.join(4).await;
+
+    until(async || {
+        cluster.swap_leader().await;
+        cluster.store(1).members().iter().any(|member| member.id == 4 && !member.learner)
+    })
+    .await;
+    assert!(silent_since.elapsed() > Duration::from_secs(5), "after {:?}", silent_since.elapsed());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_lost_its_data_takes_its_own_place() {
     let mut cluster = Cluster::three().await;
     let leader = cluster.leader().await;
