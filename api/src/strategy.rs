@@ -437,10 +437,9 @@ impl Kind {
             | "PodCertificateRequest"
             | "PriorityLevelConfiguration" => ALL,
             "ResourceClaim" | "ServiceCIDR" | "StorageVersionMigration" | "ValidatingAdmissionPolicy" => ALL,
-            "VolumeAttachment" => ALL,
+            "PodGroup" | "VolumeAttachment" => ALL,
             "Deployment" => &["spec", "metadata.labels"],
-            // A node writes these, and could have them deleted through an owner that does not exist.
-            "Node" => &["spec", "metadata.ownerReferences"],
+            // A node could have a pod deleted through an owner that does not exist.
             "Pod" => &["spec", "metadata.ownerReferences", "metadata.deletionTimestamp"],
             _ => &["spec"],
         }

@@ -127,7 +127,8 @@ fn relevant(config: &Object, writer: &Writer<'_>, exists: bool) -> Struct {
     let mut body = config.body.clone();
     // The kind decides what a new object keeps: a Node is created with its status.
     if exists {
-        for path in writer.ignored {
+        // Nobody owns metadata through such a status, but the kind decides how much of it is reset.
+        for path in writer.ignored.iter().filter(|path| **path != "metadata") {
             body.remove(path);
         }
         for path in UNOWNED_METADATA {

@@ -166,8 +166,8 @@ fn merge_member(
         }
         Value::Array(patch) if strategy.is_some_and(|strategy| strategy.merge) => {
             let present = match present {
-                Some(Value::Array(present)) => present,
-                _ => vec![],
+                Some(Value::Array(present)) => Some(present),
+                _ => None,
             };
             let merge_key = strategy.map_or("", |strategy| strategy.merge_key);
             Value::Array(list::merge(member.element(), present, patch, merge_key, visits)?)

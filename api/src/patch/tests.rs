@@ -106,6 +106,27 @@ fn scalar_lists_are_merged_and_deleted_from() {
 }
 
 #[test]
+fn equal_keys_stay_apart_only_in_a_new_list() {
+    let list = |names: &str| Value::from_iter(names.chars().map(|name| serde_json::json!({ "name": name })));
+    let spec_with = |names: &str| serde_json::json!({ "imagePullSecrets": list(names) });
+    for (before, patch, expected) in [("", "aba", "aba"), ("c", "aba", "abc"), ("aba", "c", "caab")] {
+        let patch = serde_json::json!({ "spec": spec_with(patch) }).to_string();
+        let patched = strategic_merge_patch(&pod(&spec_with(before).to_string()), patch.as_bytes()).unwrap();
+        assert_eq!(spec(&patched)["imagePullSecrets"], list(expected), "{before} {patch}");
+    }
+}
+
+#[test]
+fn equal_scalars_stay_apart_only_in_a_new_list() {
+    let mut object = pod("{}");
+    for (finalizers, expected) in [("null", ""), (r#"["a","b","a"]"#, "aba"), (r#"["c","c"]"#, "cab")] {
+        let patch = format!(r#"{{"metadata":{{"finalizers":{finalizers}}}}}"#);
+        object = strategic_merge_patch(&object, patch.as_bytes()).unwrap().object;
+        assert_eq!(object.finalizers().collect::<String>(), expected, "{patch}");
+    }
+}
+
+#[test]
 fn malformed_strategic_patches_are_refused() {
     let table = [
         (r#"{"spec":{"containers":[{"image":"a"}]}}"#, "does not contain declared merge key: name"),

@@ -13,7 +13,7 @@ mod value;
 mod words;
 
 pub use decode::check_object;
-pub use decode::{Decoded, Options, Problem, TypeMeta, decode, decode_struct, peek_type_meta};
+pub use decode::{Decoded, Options, Problem, TypeMeta, decode, decode_merging, decode_struct, peek_type_meta};
 pub(crate) use decode::{text, value_name};
 pub(crate) use encode::indented;
 pub use encode::{absent_is_omitted, omitted, push_int};

@@ -45,7 +45,12 @@ impl FieldSelector {
 
     /// The value a field must have, if it must have one: a list by `metadata.name` is a single read.
     pub fn required(&self, field: &str) -> Option<&str> {
-        self.terms.iter().find(|term| term.equal && term.field == field).map(|term| term.value.as_str())
+        self.required_values(field).next()
+    }
+
+    /// Each value that a field must have. If they differ, nothing is selected.
+    pub fn required_values(&self, field: &str) -> impl Iterator<Item = &str> {
+        self.terms.iter().filter(move |term| term.equal && term.field == field).map(|term| term.value.as_str())
     }
 
     /// Whether the fields that `field` looks up are selected; an absent field is empty.

@@ -48,9 +48,7 @@ pub(crate) struct Attributes<'a> {
     pub name: &'a str,
     /// The path, when no resource is asked for.
     pub path: &'a str,
-    /// The one node whose pods the field selector admits.
-    pub selected_node: Option<&'a str>,
-    /// The group's version; empty means all. Only a webhook looks at it, and at the selectors.
+    /// The group's version; empty means all. Only a webhook looks at it, and at the label selector.
     pub version: &'a str,
     /// The field selector that narrows the request.
     pub field_selector: &'a str,
@@ -69,7 +67,6 @@ impl<'a> From<&'a RequestInfo> for Attributes<'a> {
             subresource: info.subresource(),
             name: info.name(),
             path: info.path(),
-            selected_node: info.selected_node(),
             version: info.version(),
             field_selector: info.selector("fieldSelector"),
             label_selector: info.selector("labelSelector"),

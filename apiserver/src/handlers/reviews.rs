@@ -4,7 +4,6 @@ use api::status::{Grouped, Status};
 use apimachinery::{
     Map, Node, Object,
     collect::CollectMap as _,
-    selector::FieldSelector,
     view::{
         View as _,
         authentication::v1::{SelfSubjectReview, TokenReview, UserInfoMut},
@@ -63,9 +62,7 @@ async fn access(context: &RequestContext, review: &mut Object, user: &UserInfo) 
     let spec = SubjectAccessReview::like(&*review).spec();
     let fields = field_selector(spec.resource_attributes().field_selector());
     let labels = label_selector(spec.resource_attributes().label_selector());
-    let selector = FieldSelector::parse(&fields).unwrap_or_default();
-    let selected_node = selector.required("spec.nodeName");
-    let attributes = Attributes { selected_node, ..attributes(spec, &fields, &labels) };
+    let attributes = attributes(spec, &fields, &labels);
     let verdict = context.server.authorizer.decide(user, &attributes).await;
     let mut review = SubjectAccessReview::edit(review);
     review.status().allowed().set(verdict.allowed);

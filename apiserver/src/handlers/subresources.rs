@@ -58,5 +58,5 @@ fn expected(subresource: &Subresource) -> Result<Expected<'_>> {
     let Subresource { group, version, kind, .. } = *subresource;
     let ty = apimachinery::schema::object_type(group, version, kind);
     let ty = ty.ok_or_else(|| Status::internal(format!("no type for {group}/{version} {kind}")))?;
-    Ok(Expected { group, version, kind, ty, older: "", retired: &[] })
+    Ok(Expected { group, version, kind, ty, older: "", retired: &[], is_custom: false })
 }

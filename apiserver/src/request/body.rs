@@ -87,6 +87,8 @@ pub(crate) struct Expected<'a> {
     pub older: &'a str,
     /// Fields that are no more, and may be there.
     pub retired: &'a [&'a str],
+    /// Whether it is a custom resource.
+    pub is_custom: bool,
 }
 
 impl<'a> Expected<'a> {
@@ -99,6 +101,7 @@ impl<'a> Expected<'a> {
             ty: kind.ty,
             older: "",
             retired: kind.retired,
+            is_custom: kind.custom.is_some(),
         }
     }
 
@@ -160,9 +163,10 @@ fn decode_text(
     validation: FieldValidation,
 ) -> Result<(Object, Vec<String>)> {
     let options = json::Options { check: validation != FieldValidation::Ignore, keep_zeros: false };
-    let decoded = check_size(bytes).and_then(|()| {
-        json::decode(expected.ty, bytes, options).map_err(|error| unreadable(expected, &error.to_string()))
-    });
+    // Kubernetes reads YAML and custom resources into plain maps first, where the last of two equal keys counts.
+    let decode = if yaml.is_some() || expected.is_custom { json::decode } else { json::decode_merging };
+    let decoded = check_size(bytes)
+        .and_then(|()| decode(expected.ty, bytes, options).map_err(|error| unreadable(expected, &error.to_string())));
     // A wrong kind is reported before any other error. Only an unusual body is read twice for that.
     match &decoded {
         Ok(json::Decoded { object, .. }) if !object.kind.is_empty() && !object.api_version.is_empty() => {
@@ -256,8 +260,7 @@ mod tests {
     use super::*;
 
     fn config_map(text: &str, validation: FieldValidation) -> Result<(Object, Vec<String>)> {
-        let ty = object_type("", "v1", "ConfigMap").unwrap();
-        let expected = Expected { group: "", version: "v1", kind: "ConfigMap", ty, older: "", retired: &[] };
+        let expected = Expected::of(lookup_kind("", "v1", "ConfigMap").unwrap());
         decode(text.as_bytes(), &HeaderMap::new(), &expected, validation)
     }
 
@@ -274,6 +277,18 @@ mod tests {
             let read = read(body).await.map(|bytes| bytes.len()).map_err(|error| error.0.http_code());
             assert_eq!(read, if sent == 3 { Ok(MAX_BODY) } else { Err(413) }, "{sent}");
             assert_eq!(sent - left.load(Ordering::Relaxed), taken, "{sent}");
+        }
+    }
+
+    #[test]
+    fn repeated_fields_are_merged_only_in_the_json_of_a_built_in_kind() {
+        let text = br#"{"metadata":{"name":"a"},"metadata":{"namespace":"b"}}"#;
+        let kind = lookup_kind("", "v1", "ConfigMap").unwrap();
+        for (media, is_custom, name) in [(ACCEPTED[0], false, "a"), (ACCEPTED[0], true, ""), (ACCEPTED[1], false, "")] {
+            let headers = HeaderMap::from_iter([(http::header::CONTENT_TYPE, http::HeaderValue::from_static(media))]);
+            let expected = Expected { is_custom, ..Expected::of(kind) };
+            let (object, _) = decode(text, &headers, &expected, FieldValidation::Ignore).unwrap();
+            assert_eq!((object.name(), object.namespace()), (name, "b"), "{media} {is_custom}");
         }
     }
 

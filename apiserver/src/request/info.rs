@@ -41,7 +41,6 @@ pub(crate) struct RequestInfo {
     query: Query,
     /// True when the query's selectors narrow what is authorized.
     is_narrowed: bool,
-    selected_node: Option<String>,
     applies: bool,
 }
 
@@ -130,14 +129,9 @@ impl RequestInfo {
         // A selector that cannot be parsed narrows nothing here, and the handler refuses it.
         let Some(Ok(selector)) = self.query.get("fieldSelector").map(FieldSelector::parse) else { return };
         // Two values for one field select nothing. Kubernetes then asks about the smaller one.
-        let required = |field: &str| {
-            let terms = selector.terms().iter().filter(|term| term.equal && term.field == field);
-            terms.map(|term| &term.value).min().cloned()
-        };
-        self.selected_node = required("spec.nodeName");
+        let name = selector.required_values("metadata.name").min();
         if self.verb != "deletecollection" {
-            self.name =
-                required("metadata.name").filter(|name| names::path_segment(name).is_empty()).unwrap_or_default();
+            self.name = name.filter(|name| names::path_segment(name).is_empty()).unwrap_or_default().to_owned();
         }
     }
 
@@ -210,11 +204,6 @@ impl RequestInfo {
     /// The parameter `fieldSelector` or `labelSelector`, if it narrows what is authorized.
     pub(crate) fn selector(&self, parameter: &'static str) -> &str {
         if self.is_narrowed { self.query.text(parameter) } else { "" }
-    }
-
-    /// The one node whose objects the field selector admits.
-    pub(crate) fn selected_node(&self) -> Option<&str> {
-        self.selected_node.as_deref()
     }
 
     /// True for server-side apply.

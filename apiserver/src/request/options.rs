@@ -163,20 +163,18 @@ impl ListOptions {
     fn check(&self, watch: bool) -> Result<()> {
         let matched = self.version_match != VersionMatch::Unset;
         let mut field = "resourceVersionMatch";
-        let why = if watch && self.send_initial_events.is_some() {
-            if self.version_match == VersionMatch::NotOlderThan {
-                return Ok(());
-            }
+        let has_initial_events = self.send_initial_events.is_some();
+        let why = if watch && has_initial_events && self.version_match != VersionMatch::NotOlderThan {
             "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan"
-        } else if watch && matched {
+        } else if watch && matched && !has_initial_events {
             "resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided"
-        } else if self.send_initial_events.is_some() {
+        } else if !watch && has_initial_events {
             field = "sendInitialEvents";
             "sendInitialEvents is forbidden for list"
         } else if (matched || watch && matches!(&*self.resource_version, "" | "0")) && !self.continue_token.is_empty() {
             // A watch that begins with what there is has a match that need not be said.
             "resourceVersionMatch is forbidden when continue is provided"
-        } else if matched && self.resource_version.is_empty() {
+        } else if !watch && matched && self.resource_version.is_empty() {
             "resourceVersionMatch is forbidden unless resourceVersion is provided"
         } else if self.version_match == VersionMatch::Exact && self.resource_version == "0" {
             "resourceVersionMatch \"exact\" is forbidden for resourceVersion \"0\""
@@ -356,6 +354,7 @@ mod tests {
             ("sendInitialEvents=true", true, false),
             ("resourceVersion=5&resourceVersionMatch=NotOlderThan", true, false),
             ("continue=x", true, false),
+            ("sendInitialEvents=true&resourceVersionMatch=NotOlderThan&continue=x", true, false),
             ("limit=x", false, false),
         ];
         for (query, watch, fine) in cases {

@@ -394,6 +394,7 @@ async fn a_node_writes_only_its_own_part() {
         (&format!("{PODS}/theirs/status"), status(json!({ "phase": "Running" })), 403),
         ("/api/v1/nodes/one", json!({ "spec": { "configSource": source } }), 403),
         ("/api/v1/nodes/one", json!({ "metadata": { "ownerReferences": [owner] } }), 403),
+        ("/api/v1/nodes/one/status", json!({ "metadata": { "ownerReferences": [owner] } }), 403),
     ] {
         check(&api, Method::PATCH, path, &patch, code).await;
     }

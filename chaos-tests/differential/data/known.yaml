@@ -28,14 +28,13 @@
   detail: against (406|500 content is not a list|500 object does not implement)|\.(apiVersion|kind|spec\.replicas|status\.replicas|status\.selector) is |only Kontiki lists (mine|open|limited)/
   request: 'Accept: (application/json;as=|text/html|application/vnd\.kubernetes\.protobuf)'
   reason: Kontiki responds to more Accept headers, such as for a table, for metadata, or for HTML in discovery. It shows a Scale whole.
-- classes: [laxer, stored, response]
-  detail: 'Duplicate value|no more than one (CIDR|IP) for each|\.(finalizers|ownerReferences|conditions|podCIDRs) is \[.* against \['
-  request: with application/strategic-merge-patch
-  reason: Equal keys in a list of a strategic patch are always merged. Kubernetes keeps both if the list is new.
+- classes: [laxer, stricter, stored, response]
+  request: 'with application/json-patch\+json.* Replace\(".*:", ".*:\{\\"a\\":\\"b\\"\},'
+  reason: In every type of patch, the last of two equal keys counts. Kubernetes merges them only in a JSON patch's value, which its library passes on unread.
 - classes: [laxer, stricter]
   detail: 'cannot unmarshal|patch: Invalid value|field not declared in schema|quantities must match'
   request: ' Replace\(".*:", ".*,.*:"\)'
-  reason: Both take the last of two equal keys in a body, but differ in when they check the type of the first.
+  reason: Where the last of two equal keys in a body counts, the servers differ in whether they check the type of the first.
 - classes: [laxer]
   detail: '^(widgets|gadgets): 20. against 400 .*(name must be provided|API version in the data \(\)|Kind. is missing)|against 400 fieldSelector metadata\.name doesn'
   reason: A custom resource may omit the name, version and kind that its path has. A watch of one name may have a selector too.
@@ -55,6 +54,12 @@
 - classes: [laxer]
   detail: '^pods: .*(may not be transitioned to non-terminated state|without support for resize|requestMappings\[\d+\]\.containerName: Duplicate|user\.linux\.\S+: Invalid value: \d{10})'
   reason: Our agents report init containers that run again in a new sandbox, can always resize, and report any ID that an image names. A claim's mappings may repeat a container.
+- classes: [laxer]
+  detail: '^horizontalpodautoscalers: 201 against 422 metadata\.generation'
+  reason: As in 1.37, a new autoscaler's generation is 1, whatever the client has sent.
+- classes: [laxer]
+  detail: '^horizontalpodautoscalers: .*\.policies: Required value'
+  reason: An empty list is the same as none, as it is in protobuf, so an autoscaler gets the default policies for it.
 
 # Kontiki refuses more.
 - classes: [stricter]
@@ -64,7 +69,7 @@
   detail: resourceclaims/(binding|driver)
   reason: 1.37 has separate permissions for the parts of a ResourceClaim's status.
 - classes: [stricter]
-  detail: 'status\.storedVersions|expressionWarnings\[\d+\]\.fieldRef|status\.phase: Unsupported|metadata\.generateName: Invalid|^nodes: .*(preferAvoidPods|status\.addresses: Duplicate|swap\.capacity)|may not specify more than 1 volume type|must not contain more than one slash|distinguisherMethod\.type: Unsupported|port is not in the valid range|updates may not add a condition|target of kind Node with a valid name|must not specify other resources without subresources|storage-class\]: .*immutable|inlineVolumeSpec\.volumeAttributesClassName|^namespaces: .*status\.Phase|volumeAttributesClassName: Forbidden|^services: .*not configured on this cluster|^customresourcedefinitions: .*spec\.(names\.kind|scope): .*immutable'
+  detail: 'status\.storedVersions|expressionWarnings\[\d+\]\.fieldRef|status\.phase: Unsupported|metadata\.generateName: Invalid|^nodes: .*(preferAvoidPods|status\.addresses: Duplicate|swap\.capacity)|may not specify more than 1 volume type|must not contain more than one slash|distinguisherMethod\.type: Unsupported|port is not in the valid range|updates may not add a condition|target of kind Node with a valid name|must not specify other resources without subresources|storage-class\]: .*immutable|inlineVolumeSpec\.volumeAttributesClassName|^namespaces: .*status\.Phase|volumeAttributesClassName: Forbidden|^services: .*not configured on this cluster|^cronjobs: .*neither a standard finalizer|^customresourcedefinitions: .*spec\.(names\.kind|scope): .*immutable'
   reason: Kubernetes stores these values although they are invalid, or checks them only on some writes.
 - classes: [stricter]
   detail: '^nodes: .*(belongs to another node|overlaps that of node|not a part of the cluster.s range)'
@@ -74,7 +79,7 @@
   request: '%|;|<FF>|//|/\.'
   reason: A path, parameter or header that cannot be read is refused. Kubernetes skips or repairs it.
 - classes: [stricter]
-  detail: 'against 400 resourceVersion should not be set|^priorityclasses: .*is a system priority class|against 405 $|^pods: 200 against 403 .*can only delete pods|^pods: .*only cpu and memory resources are mutable|^widgets: .* metadata\.'
+  detail: 'against 400 resourceVersion should not be set|^priorityclasses: .*is a system priority class|against 405 $|^pods: 20[02] against 403 .*can only delete pods|^pods: .*only cpu and memory resources are mutable|^widgets: .* metadata\.'
   reason: Kubernetes skips one of its own checks here, for an unparsable resourceVersion, a deletecollection, a HEAD, a repeated deletion, a resize or a custom resource's scale.
 - classes: [stricter]
   detail: 'against 422 metadata\.'

@@ -1,7 +1,8 @@
 use apimachinery::{object::Object, schema};
 
-use super::KINDS;
+use super::{KINDS, testing::written};
 use crate::kind::{self, Scope};
+use crate::managed_fields::{self, Writer};
 
 mod advice;
 mod ratchets;
@@ -75,6 +76,37 @@ fn an_empty_object_of_every_kind_survives_every_hook() {
         let row = kind.table_row(&object, jiff::Timestamp::UNIX_EPOCH);
         assert_eq!(row.cells.len(), kind.columns.len(), "{kind:?}");
         assert_eq!(kind.grace_seconds(&object, None), 0);
+    }
+}
+
+#[test]
+fn an_apply_to_a_status_changes_the_metadata_that_its_kind_does_not_reset() {
+    let config =
+        "metadata: {generateName: a, labels: {a: b}, ownerReferences: [{apiVersion: v1, kind: Node, name: a, uid: a}]}";
+    for (name, expected) in [
+        ("Node", ["generateName", "labels", "ownerReferences"].as_slice()),
+        ("Pod", &["generateName", "labels"]),
+        ("Deployment", &["generateName", "ownerReferences"]),
+        ("APIService", &["generateName"]),
+        ("PodGroup", &["generateName"]),
+        ("VolumeAttachment", &["generateName"]),
+        ("FlowSchema", &[]),
+    ] {
+        let kind = KINDS.iter().find(|kind| kind.kind == name).unwrap();
+        let writer = Writer {
+            manager: "a",
+            api_version: &kind.api_version(),
+            subresource: "status",
+            now: "2026-11-23T12:00:00Z",
+            ignored: kind.reset_fields("status"),
+        };
+        let old = written(kind, "{}");
+        let mut new = managed_fields::apply(&writer, false, Some(&old), &written(kind, config)).unwrap().object;
+        kind.prepare_for_status_update(&mut new, &old);
+
+        let mut changed = vec!["generateName", "labels", "ownerReferences"];
+        changed.retain(|field| new.metadata().unwrap().has(field));
+        assert_eq!(changed, expected, "{name}");
     }
 }
 

@@ -10,22 +10,30 @@ use super::{DIRECTIVE, Error, Fields, Shape, Visits, merge_map};
 pub(super) type Positions = HashMap<Value, usize>;
 
 /// Merges `patch` into `original`; an empty merge key means a list of scalars.
+///
+/// A list that the object does not have yet is taken as it is, also with equal keys.
 pub(super) fn merge(
     shape: Shape,
-    mut original: Vec<Value>,
+    original: Option<Vec<Value>>,
     patch: Vec<Value>,
     merge_key: &str,
     visits: &mut Visits,
 ) -> Result<Vec<Value>, Error> {
+    let is_new = original.is_none();
+    let mut original = original.unwrap_or_default();
     let server = positions(&original, merge_key, visits)?;
     if merge_key.is_empty() {
+        if is_new {
+            return Ok(patch);
+        }
         let order = positions(&patch, merge_key, visits)?;
-        let is_new = |(at, value): &(usize, Value)| !server.contains_key(value) && order.get(value) == Some(at);
-        original.extend(patch.into_iter().enumerate().filter(is_new).map(|(_, value)| value));
-        return Ok(arrange(original, &order, &server, merge_key));
+        original.extend(patch);
+        let mut merged = arrange(original, &order, &server, merge_key);
+        merged.dedup();
+        return Ok(merged);
     }
     let (mut kept, plain, replace) = directives(original, patch, merge_key)?;
-    if replace {
+    if replace || is_new {
         // Elements with equal keys stay apart: this is how a kubelet reports two addresses of the type InternalIP.
         let whole = |element| merge_map(shape, Fields::new(), element, visits).map(Value::Object);
         return plain.into_iter().map(whole).collect();
@@ -96,7 +104,7 @@ pub(super) fn positions(items: &[Value], merge_key: &str, visits: &mut Visits) -
 }
 
 /// Orders elements: those named by `order` in its order, and each other one in front of the named ones that it stood
-/// in front of on the server.
+/// in front of on the server. Elements with equal keys end up next to each other.
 pub(super) fn arrange(items: Vec<Value>, order: &Positions, server: &Positions, merge_key: &str) -> Vec<Value> {
     let position = |list: &Positions, item: &Value| list.get(key(item, merge_key)?).copied();
     let (mut named, others): (Vec<Value>, Vec<Value>) =
@@ -104,8 +112,10 @@ pub(super) fn arrange(items: Vec<Value>, order: &Positions, server: &Positions, 
     named.sort_by_cached_key(|item| position(order, item));
     let mut arranged = Vec::with_capacity(named.len() + others.len());
     let on_server = |item: Value| (position(server, &item), item);
-    let (mut named, mut others) =
-        (named.into_iter().map(on_server).peekable(), others.into_iter().map(on_server).peekable());
+    let mut others = Vec::from_iter(others.into_iter().map(on_server));
+    others.sort_by_key(|(at, _)| *at);
+    let mut named = named.into_iter().map(on_server).peekable();
+    let mut others = others.into_iter().peekable();
     while let (Some(next_named), Some(next_other)) = (named.peek(), others.peek()) {
         let first = match (next_other.0, next_named.0) {
             (Some(other), Some(named)) if other < named => others.next(),

@@ -10,6 +10,7 @@ use crate::schema::{FieldDef, FieldKind, Type};
 use crate::value::{Map, Node, Struct, same_as_absent};
 
 mod open;
+mod repeated;
 
 /// Typed values nest at most this deep; the deepest built-in type needs less than 30.
 const DEPTH_MAX: usize = 200;
@@ -123,16 +124,21 @@ pub fn check_object(text: &str) -> Result<(), Error> {
     Err(Error::Value { found: value_name(first).into(), expected: "map[string]interface {}".into() })
 }
 
-/// Reads an object of a known type.
+/// Reads an object of a known type. Of a repeated field the last value counts, as in YAML and in custom resources.
 pub fn decode(ty: Type, bytes: &[u8], options: Options) -> Result<Decoded, Error> {
+    Decoder::new(&text(bytes), options).object(ty)
+}
+
+/// The same, but merges the values of a repeated field, as Kubernetes does in the JSON of a built-in kind. Such an object keeps
+/// no zeros.
+pub fn decode_merging(ty: Type, bytes: &[u8], options: Options) -> Result<Decoded, Error> {
     let text = text(bytes);
     let mut decoder = Decoder::new(&text, options);
-    let mut meta = TypeMeta::default();
-    decoder.demand_object(ty)?;
-    let body = decoder.fields(ty, Some(&mut meta))?;
-    decoder.scan.end()?;
-    let object = Object { api_version: meta.api_version, kind: meta.kind, body };
-    Ok(Decoded { object, problems: decoder.problems })
+    let mut decoded = decoder.object(ty)?;
+    if decoder.has_repeated_field {
+        decoded.object.body = repeated::merge_structs(ty, &[&*text])?;
+    }
+    Ok(decoded)
 }
 
 impl Decoded {
@@ -162,6 +168,7 @@ struct Decoder<'a> {
     path: Vec<Step>,
     problems: Vec<Problem>,
     reports: usize,
+    has_repeated_field: bool,
 }
 
 pub(crate) fn value_name(first: u8) -> &'static str {
@@ -177,7 +184,23 @@ pub(crate) fn value_name(first: u8) -> &'static str {
 
 impl<'a> Decoder<'a> {
     fn new(text: &'a str, options: Options) -> Self {
-        Self { scan: Scanner::new(text), options, path: vec![], problems: vec![], reports: 0 }
+        Self {
+            scan: Scanner::new(text),
+            options,
+            path: vec![],
+            problems: vec![],
+            reports: 0,
+            has_repeated_field: false,
+        }
+    }
+
+    fn object(&mut self, ty: Type) -> Result<Decoded, Error> {
+        let mut meta = TypeMeta::default();
+        self.demand_object(ty)?;
+        let body = self.fields(ty, Some(&mut meta))?;
+        self.scan.end()?;
+        let object = Object { api_version: meta.api_version, kind: meta.kind, body };
+        Ok(Decoded { object, problems: std::mem::take(&mut self.problems) })
     }
 
     fn demand_object(&mut self, ty: Type) -> Result<(), Error> {
@@ -207,20 +230,19 @@ impl<'a> Decoder<'a> {
                     let repeated = if index < LAST_BIT { seen & bit != 0 } else { !seen_late.insert(index) };
                     seen |= bit;
                     if repeated {
+                        self.has_repeated_field = true;
                         self.problem(field.name, Problem::Duplicate);
+                        if index < LAST_BIT {
+                            fields.retain(|(present, _)| *present != index);
+                        }
                     }
                     self.path.push(Step::Field(ty, field.name));
                     let value = self.field(field)?;
                     self.path.pop();
-                    let Some(value) = value else {
-                        more = self.scan.more(b'}')?;
-                        continue;
-                    };
-                    if repeated && index < LAST_BIT {
-                        fields.retain(|(present, _)| *present != index);
+                    if let Some(value) = value {
+                        ordered &= fields.last().is_none_or(|(last, _)| *last < index);
+                        fields.push((index, value));
                     }
-                    ordered &= fields.last().is_none_or(|(last, _)| *last < index);
-                    fields.push((index, value));
                 }
                 None if ty.object && matches!(&*key, "kind" | "apiVersion") => {
                     self.envelope(&key, meta.as_deref_mut())?

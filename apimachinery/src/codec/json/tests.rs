@@ -37,6 +37,42 @@ fn unknown_and_duplicate_fields_are_named_in_the_order_of_the_text() {
 }
 
 #[test]
+fn the_values_of_a_repeated_field_are_merged_or_the_last_counts() {
+    // The members of a pod's spec, what they are merged into, and what is left if the last counts.
+    let table = [
+        (
+            r#""nodeSelector":{"a":"1","b":"1"},"nodeSelector":{"b":"2"}"#,
+            r#""nodeSelector":{"a":"1","b":"2"}"#,
+            r#""nodeSelector":{"b":"2"}"#,
+        ),
+        (
+            r#""securityContext":{"runAsUser":0,"fsGroup":1},"securityContext":{"fsGroup":null}"#,
+            r#""securityContext":{"runAsUser":0}"#,
+            r#""securityContext":{}"#,
+        ),
+        (
+            r#""containers":[{"name":"a","tty":true},{"name":"b"}],"containers":[{"image":"c","tty":false}]"#,
+            r#""containers":[{"name":"a","image":"c"}]"#,
+            r#""containers":[{"image":"c"}]"#,
+        ),
+        (
+            r#""containers":[{"name":"a"}],"containers":[null,null]"#,
+            r#""containers":[{"name":"a"},{}]"#,
+            r#""containers":[{},{}]"#,
+        ),
+        (r#""hostname":"a","hostname":null"#, r#""hostname":"a""#, ""),
+        (r#""hostname":"a","hostname":"""#, "", ""),
+        (r#""nodeSelector":{"a":"1"},"nodeSelector":null"#, "", ""),
+    ];
+    let pod = |spec: &str| format!(r#"{{"kind":"Pod","metadata":{{"name":"a"}},"spec":{{{spec}}}}}"#);
+    for (spec, merged, last) in table {
+        let decoded = decode_merging(&types::CORE_V1_POD, pod(spec).as_bytes(), Options::LENIENT).unwrap();
+        assert_eq!(decoded.object, read(&pod(merged)).object, "{spec}");
+        assert_eq!(read(&pod(spec)).object, read(&pod(last)).object, "{spec}");
+    }
+}
+
+#[test]
 fn type_errors_read_as_go_words_them() {
     let table = [
         (

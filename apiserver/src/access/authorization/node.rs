@@ -6,6 +6,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use apimachinery::{
+    selector::FieldSelector,
     stored::{Part, StoredObject},
     view::{
         View as _,
@@ -108,7 +109,7 @@ impl NodeAuthorizer {
         let always = ALWAYS.iter().any(|(rule_group, rule, verbs)| {
             *rule_group == group && super::rbac::names(rule, resource, subresource) && verbs.contains(&verb)
         });
-        let is_selected = || request.selected_node == Some(node);
+        let is_selected = || selects_node(request.field_selector, node);
         let is_referenced = || self.is_referenced(node, resource, namespace, name);
         let is_bound = || {
             let bound = self.storage.local_field(group, resource, namespace, name, "spec.nodeName");
@@ -198,6 +199,12 @@ impl NodeAuthorizer {
     }
 }
 
+/// True when the field selector admits only objects of this node. Further terms can only narrow that.
+fn selects_node(field_selector: &str, node: &str) -> bool {
+    let selector = FieldSelector::parse(field_selector).unwrap_or_default();
+    selector.required_values("spec.nodeName").any(|name| name == node)
+}
+
 /// The names of the objects of a resource that a pod gives its node access to.
 fn referenced_by(pod: &StoredObject, resource: &str) -> Vec<String> {
     match pod.to_object(Pod::TYPE).as_ref().map(Pod::of) {
@@ -217,4 +224,24 @@ fn claim_of(_: &Resource, volume: &StoredObject) -> Option<String> {
     let claim = PersistentVolumeSpec::of(&spec).claim_ref();
     let is_named = !claim.namespace().is_empty() && !claim.namespace().contains('/') && !claim.name().is_empty();
     is_named.then(|| format!("{}/{}", claim.namespace(), claim.name()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_term_can_confine_a_selector_to_the_node() {
+        for (selector, expected) in [
+            ("spec.nodeName=one", true),
+            ("spec.nodeName=one,spec.nodeName=", true),
+            ("spec.nodeName=another,spec.nodeName==one", true),
+            ("spec.nodeName=another,spec.nodeName!=one", false),
+            ("spec.nodeName=one,malformed", false),
+            ("metadata.name=one", false),
+            ("", false),
+        ] {
+            assert_eq!(selects_node(selector, "one"), expected, "{selector}");
+        }
+    }
 }

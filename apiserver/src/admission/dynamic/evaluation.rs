@@ -12,7 +12,6 @@ use api::{
 };
 use apimachinery::{
     Node, Object,
-    selector::FieldSelector,
     view::{
         List,
         admissionregistration::v1::{MatchCondition, Variable},
@@ -245,7 +244,6 @@ impl Authorizer for Scope<'_> {
             account
         });
         let user = account.as_ref().unwrap_or(change.user);
-        let fields = FieldSelector::parse(&check.field_selector).unwrap_or_default();
         let attributes = Attributes {
             verb: &check.verb,
             is_resource: check.path.is_none(),
@@ -255,7 +253,6 @@ impl Authorizer for Scope<'_> {
             subresource: &check.subresource,
             name: &check.name,
             path: check.path.as_deref().unwrap_or_default(),
-            selected_node: fields.required("spec.nodeName"),
             version: "",
             field_selector: &check.field_selector,
             label_selector: &check.label_selector,

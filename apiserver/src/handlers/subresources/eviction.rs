@@ -17,7 +17,10 @@ use crate::{
     admission::{self, Operation},
     error::{Result, status_response},
     handlers::verbs::delete,
-    request::options::{DeleteOptions, WriteOptions},
+    request::{
+        options::{DeleteOptions, WriteOptions},
+        query::Query,
+    },
     rest::{admit, context::RequestContext},
 };
 
@@ -31,11 +34,7 @@ pub(super) async fn create(context: &RequestContext, body: Body) -> Result<Respo
     if eviction.name() != context.name() {
         return Err(Status::bad_request("name in URL does not match name in Eviction object").into());
     }
-    let mut options = match Eviction::of(&eviction).delete_options().present() {
-        Some(options) => DeleteOptions::parse(context.query(), Some(&options.to_json()))?,
-        None => DeleteOptions::default(),
-    };
-    options.dry_run |= write.dry_run;
+    let mut options = delete_options(context.query(), &eviction, write.dry_run)?;
     let now = context.env().now();
     options.note = Some((note, now));
     let pod = context.target().latest().await?.object;
@@ -50,6 +49,20 @@ pub(super) async fn create(context: &RequestContext, body: Body) -> Result<Respo
     Ok(status_response(&Status::created()))
 }
 
+fn delete_options(query: &Query, eviction: &Object, dry_run: bool) -> Result<DeleteOptions> {
+    let mut options = match Eviction::of(eviction).delete_options().present() {
+        Some(options) => DeleteOptions::parse(query, Some(&options.to_json()))?,
+        None => DeleteOptions::default(),
+    };
+    options.dry_run |= dry_run;
+
+    // In Kubernetes an empty precondition fails every deletion, except that a real eviction overlooks an empty revision.
+    if !options.dry_run {
+        options.preconditions.resource_version.take_if(|revision| revision.is_empty());
+    }
+    Ok(options)
+}
+
 /// Says on the pod that it did not end by itself: whoever counts failures leaves this one out.
 fn note(pod: &mut Object, now: Timestamp) {
     let mut pod = Pod::edit(pod);
@@ -61,4 +74,22 @@ fn note(pod: &mut Object, now: Timestamp) {
         condition.reason().set("EvictionByEvictionAPI");
         condition.message().set("Eviction API: evicting");
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use apimachinery::codec::json;
+
+    use super::*;
+
+    #[test]
+    fn only_an_empty_revision_of_a_real_eviction_is_no_precondition() {
+        for (given, dry_run, expected) in [("", false, None), ("", true, Some("")), ("7", false, Some("7"))] {
+            let text = format!(r#"{{"deleteOptions":{{"preconditions":{{"uid":"","resourceVersion":"{given}"}}}}}}"#);
+            let eviction = json::decode(Eviction::TYPE, text.as_bytes(), json::Options::CHECKED).unwrap().object;
+            let preconditions = delete_options(&Query::default(), &eviction, dry_run).unwrap().preconditions;
+            assert_eq!(preconditions.resource_version.as_deref(), expected, "{given} {dry_run}");
+            assert_eq!(preconditions.uid.as_deref(), Some(""));
+        }
+    }
 }

@@ -3,6 +3,8 @@
 use api::status::Status;
 use apimachinery::{
     Object,
+    codec::{json, protobuf},
+    schema::types,
     view::{self, Unstructured, View as _, meta::v1::ObjectMeta},
 };
 use axum::{body::Body, response::Response};
@@ -59,27 +61,32 @@ pub(crate) async fn options(context: &RequestContext, body: Body) -> Result<Dele
         return DeleteOptions::parse(context.query(), None);
     }
     let media = negotiation::body_media(context.headers());
-    let json = match media.ok_or_else(|| Status::unsupported_media_type(&body::ACCEPTED))? {
-        MediaType::Json => body::check_size(&bytes).map(|()| bytes.to_vec())?,
-        MediaType::Yaml => body::yaml(&bytes)?,
-        MediaType::Protobuf => {
-            let object = apimachinery::codec::protobuf::decode(&bytes)
-                .map_err(|error| Status::bad_request(error.to_string()))?;
-            apimachinery::codec::json::encode(&object)
+    let media = media.ok_or_else(|| Status::unsupported_media_type(&body::ACCEPTED))?;
+    DeleteOptions::parse(context.query(), Some(&decode_options(&bytes, media)?))
+}
+
+fn decode_options(bytes: &[u8], media: MediaType) -> Result<serde_json::Value> {
+    let ty = &types::META_V1_DELETE_OPTIONS;
+    let given = match media {
+        MediaType::Json => {
+            body::check_size(bytes)?;
+            json::decode_merging(ty, bytes, json::Options::LENIENT).map_err(unreadable)?.object
         }
+        MediaType::Yaml => json::decode(ty, &body::yaml(bytes)?, json::Options::LENIENT).map_err(unreadable)?.object,
+        MediaType::Protobuf => protobuf::decode(bytes).map_err(unreadable)?,
     };
-    let value: serde_json::Value =
-        serde_json::from_slice(&json).map_err(|error| Status::bad_request(error.to_string()))?;
+
     // Every group may have options of its own, by the same name. Anything else was meant for something else.
-    let given = Unstructured::of(&value);
-    let kind = given.kind();
-    if !matches!(kind, "" | "DeleteOptions") {
-        let version = given.api_version();
-        return Err(
-            Status::bad_request(format!("{kind} in version \"{version}\" cannot be handled as DeleteOptions")).into()
-        );
+    let Object { kind, api_version, .. } = &given;
+    if !matches!(&**kind, "" | "DeleteOptions") {
+        let message = format!("{kind} in version \"{api_version}\" cannot be handled as DeleteOptions");
+        return Err(Status::bad_request(message).into());
     }
-    DeleteOptions::parse(context.query(), Some(&value))
+    Ok(Unstructured::of(&given).to_json())
+}
+
+fn unreadable(error: impl std::fmt::Display) -> Error {
+    Status::bad_request(format!("DeleteOptions: {error}")).into()
 }
 
 /// Deletes one object; starts again from the latest state when what the local replica has does not hold.
@@ -261,6 +268,14 @@ fn count_churn(target: Target<'_>, live: &Live) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn repeated_preconditions_all_count() {
+        let text = br#"{"preconditions":{"uid":"a"},"preconditions":{"resourceVersion":""},"gracePeriodSeconds":0}"#;
+        let expected =
+            serde_json::json!({ "preconditions": { "uid": "a", "resourceVersion": "" }, "gracePeriodSeconds": 0 });
+        assert_eq!(decode_options(text, MediaType::Json).unwrap(), expected);
+    }
 
     #[test]
     fn the_policy_decides_which_finalizer_waits() {

@@ -52,7 +52,8 @@ const INITIAL_PAGE: usize = 500;
 const INITIAL_PAGE_BYTES: usize = 1 << 20;
 
 pub(super) async fn watch(context: &RequestContext) -> Result<Response> {
-    let mut options = ListOptions::parse(context.query(), true)?;
+    // As in Kubernetes, the old paths below `/watch` take the options of a list.
+    let mut options = ListOptions::parse(context.query(), context.query().is_true("watch"))?;
     options.only(context.name());
     let show = Show::parse(&options.include_object, context.encoding)?;
     let (selection, converting) = select(context, &options)?;
