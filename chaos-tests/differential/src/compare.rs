@@ -36,8 +36,11 @@ pub(crate) fn compare(case: &Case, ours: &[Outcome], theirs: &[Outcome]) -> Comp
         comparison.verdicts.push(ours.verdict);
         let is_allowed_once = (ours.verdict == Verdict::Allowed) != (theirs.verdict == Verdict::Allowed);
         let is_deleting = |outcome: &Outcome| outcome.stored["metadata"]["deletionTimestamp"].is_string();
-        let has_diverged =
-            is_allowed_once && step.is_write() && !step.dry_run || is_deleting(ours) != is_deleting(theirs);
+        // With other finalizers, an object that is being deleted can go on one side and stay on the other.
+        let is_held_alike = ours.stored["metadata"]["finalizers"] == theirs.stored["metadata"]["finalizers"];
+        let has_diverged = is_allowed_once && step.is_write() && !step.dry_run
+            || is_deleting(ours) != is_deleting(theirs)
+            || is_deleting(ours) && !is_held_alike;
 
         // A Binding can give a pod an invalid annotation. Kubernetes then refuses every update, whereas ours may keep it.
         let has_annotated = step.path.contains("binding") && ours.stored["metadata"]["annotations"].is_object();
