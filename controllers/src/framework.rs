@@ -19,8 +19,7 @@ mod failures;
 pub(crate) mod options;
 pub mod plan;
 
-pub use failures::Failures;
-pub(crate) use failures::{Failure, Verb};
+pub(crate) use failures::{Failure, Failures, Verb};
 
 /// Who all controllers are.
 pub const IDENTITY: Identity =

@@ -138,10 +138,7 @@ fn advance(plan: &mut Plan, set: &Set<'_>) {
         plan.independent(scaling::shrink(set));
     }
 
-    // After a failure, the retry goes on, which backs off.
-    if set.view.last_failures.is_empty() {
-        burst.go_on(plan);
-    }
+    burst.go_on(plan);
 }
 
 impl<'a> Set<'a> {

@@ -72,10 +72,7 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Option<Plan> {
         }
     }
     plan.together(creations);
-    // After a failure, the retry goes on, which backs off.
-    if context.last_failures.is_empty() {
-        burst.go_on(&mut plan);
-    }
+    burst.go_on(&mut plan);
     if statuses != known {
         plan.request(patch_status(&pod, &json!({"resourceClaimStatuses": statuses})));
     }

@@ -172,6 +172,7 @@ impl Runner {
         let last_failures = std::mem::take(&mut memory.failures);
         let pause = memory.churn.observe(item, &self.acting.caches);
         let plan = self.reconcile(item, last_failures.clone());
+        let wake_after = plan.wake_after;
 
         let applied = apply_plan(&self.acting, &self.recorder, plan, pause.as_ref().map(|pause| &pause.failure)).await;
         let Applied { expected, created, fingerprints, failures, retry_after, .. } = applied;
@@ -180,6 +181,12 @@ impl Runner {
             tracing::warn!("slowing down, because a webhook or another controller keeps undoing the same writes");
         }
         self.expectations.add(item, expected);
+
+        // A deadline also passes while writes are refused, but a plan that asks to go on at once must not spin.
+        let soonest = if failures.is_empty() { Duration::ZERO } else { FORBIDDEN_HOLD };
+        if let Some(after) = wake_after {
+            self.queue.add_after(item.clone(), after.clamp(soonest, LOOK_AGAIN));
+        }
 
         let is_paused = |failures: &Failures| failures.iter().any(|failure| failure.reason == churn::REASON);
         if let Some(Pause { left, warning, .. }) = pause.filter(|_| is_paused(&failures)) {
@@ -220,10 +227,6 @@ impl Runner {
         // The keys without a namespace, and the shared proxy's, work for everybody.
         if took > SLOW && !["", "kube-system"].contains(&&*item.key.namespace) {
             self.queue.pause_namespace(item, took.min(REST_MAX));
-        }
-        // A deadline also passes while writes are refused.
-        if let Some(after) = plan.wake_after {
-            self.queue.add_after(item.clone(), after.min(LOOK_AGAIN));
         }
         plan
     }
@@ -354,6 +357,24 @@ mod tests {
         keep_waking(&queue, &["jobs 200/1", "jobs 403/1", "jobs 429/500", "jobs 429/400"]).await;
         let count = |code| REQUESTS.lock().iter().filter(|seen| **seen == code).count();
         assert_eq!([200, 403, 429].map(count), [1000, 16, 32]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_timer_of_a_refused_plan_neither_stops_nor_spins() {
+        static RECONCILES: AtomicUsize = AtomicUsize::new(0);
+        static WAKING: Controller = Controller {
+            reconcile: |_, item| {
+                RECONCILES.fetch_add(1, Ordering::Relaxed);
+                let mut plan = Plan::wait(Duration::ZERO);
+                plan.request(Action::patch(PODS, item.key.clone(), json!({})));
+                Some(plan)
+            },
+            ..IDLE
+        };
+        let (_, queue) = start(&WAKING, |_| json!({"code": 422, "reason": "Invalid"}));
+        queue.add(parse_item("pods a/web"));
+        tokio::time::sleep(LOOK_AGAIN).await;
+        assert!((60..70).contains(&RECONCILES.load(Ordering::Relaxed)), "{RECONCILES:?}");
     }
 
     #[tokio::test]

@@ -72,7 +72,8 @@ impl World {
     fn scale(&self, replicas: u32, generation: u32) {
         let labels = json!({"app": "web"});
         let template = json!({"metadata": {"labels": labels}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
-        let metadata = json!({"name": "web", "namespace": "a", "uid": "r1", "generation": generation});
+        let mut metadata = json!({"name": "web", "namespace": "a", "uid": "r1", "generation": generation});
+        metadata["resourceVersion"] = generation.to_string().into();
         let spec = json!({"replicas": replicas, "selector": {"matchLabels": labels}, "template": template});
         see(&self.caches, json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "metadata": metadata, "spec": spec}));
     }

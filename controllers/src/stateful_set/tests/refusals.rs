@@ -4,11 +4,11 @@ use expect_test::expect;
 
 use super::SET;
 use super::fixture::{Sts, pod, revision, running, unready};
-use super::storage::{claim, owned_by, read, set};
+use super::storage::{claim, owned_by, set};
+use crate::framework::Verb;
 use crate::framework::caches::resources::CONTROLLER_REVISIONS;
-use crate::framework::{Failure, Failures, Verb};
-use crate::stateful_set::{CONTROLLER, View, reconcile};
-use crate::testing::{NOW, caches, check_failed, plan_for};
+use crate::stateful_set::CONTROLLER;
+use crate::testing::{caches, check_failed, plan_for};
 
 fn parallel(replicas: u32, retention: &str) -> String {
     set(replicas, retention).replace("serviceName", "podManagementPolicy: Parallel, serviceName")
@@ -97,27 +97,4 @@ fn a_refused_revision_is_reported_and_the_history_makes_room_for_it() {
         delete controllerrevisions.apps a/web-v1
     "#]],
     );
-}
-
-#[test]
-fn a_full_plan_that_fails_is_not_repeated_at_once() {
-    let large = format!("name: data, annotations: {{a: {}}}", "x".repeat(250_000));
-    let stateful_set = parallel(100, "").replace("name: data", &large);
-    let (stateful_set, revision) = stateful_set.split_once("\n---\n").unwrap();
-    let wake_after = |last_failures: &Failures| {
-        let view = View {
-            stateful_set: &read(stateful_set),
-            pods: &[],
-            claims: &[],
-            revisions: &[read(revision)],
-            last_failures,
-            now: NOW.parse().unwrap(),
-        };
-        reconcile(&view).wake_after
-    };
-
-    let mut failures = Failures::default();
-    assert_eq!(wake_after(&failures), Some(std::time::Duration::ZERO));
-    failures.add(None, Failure { reason: "Invalid".to_owned(), message: String::new() });
-    assert_eq!(wake_after(&failures), None);
 }

@@ -168,7 +168,7 @@ fn a_policy_that_retains_again_takes_owners_away_and_those_of_others_stay() {
     );
 }
 
-pub(super) fn read<T: DeserializeOwned>(text: &str) -> T {
+fn read<T: DeserializeOwned>(text: &str) -> T {
     serde_saphyr::from_str(text.trim_start_matches("\n---\n")).unwrap()
 }
 
