@@ -9,15 +9,17 @@
 //! (`Complete`, `Failed`) when the last one is gone and counted. Rules, numbers and messages are upstream's, except
 //! that the failure [`backoff`] is derived from the pods and survives a leader change.
 
+use client::Key;
 use client::matching::label_selector;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use serde_json::json;
 
-use crate::framework::caches::resources::{JOBS, PODS};
+use crate::framework::caches::resources::{JOBS, NAMESPACES, PODS};
 use crate::framework::caches::{Cached, decode};
 use crate::framework::plan::{Plan, PlannedRequest};
-use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, controller_of, itself};
+use crate::framework::{Context, Controller, Item, Occurrence, Verb, Waker, Watch, controller_of, itself};
+use crate::meta;
 use crate::shared::pod_control::{Claim, Owner, patch_metadata, reassign, wake_adopters};
 use crate::shared::wall_clock;
 
@@ -50,6 +52,7 @@ pub static CONTROLLER: Controller = Controller {
     watches: &[
         Watch::of(JOBS, itself),
         Watch::of(JOBS, orphans::of_gone_job),
+        Watch::of(NAMESPACES, of_namespace),
         Watch::of(PODS, of_pod),
         Watch::of(PODS, orphans::of_pod),
     ],
@@ -68,6 +71,10 @@ pub struct View<'a> {
     pub now: Timestamp,
     /// For pod names.
     pub seed: u64,
+    /// Whether its namespace is being deleted, so that no pod can be created.
+    pub is_namespace_terminating: bool,
+    /// Whether the last write of its status was refused.
+    pub is_status_refused: bool,
 }
 
 /// Decides.
@@ -75,42 +82,57 @@ pub fn reconcile(view: &View<'_>) -> Plan {
     let mut plan = Plan::default();
     let job = view.job;
     let (Some(spec), status) = (job.spec.as_ref(), job.status.clone().unwrap_or_default()) else { return plan };
-    if spec.managed_by.as_deref().is_some_and(|manager| manager != MANAGER) || status::is_finished(&status) {
+    if spec.managed_by.as_deref().is_some_and(|manager| manager != MANAGER) {
         return plan;
     }
+    if status::is_finished(&status) {
+        return Plan::of(view.pods.iter().filter(|pod| controls(job, pod)).map(untrack));
+    }
+
     let (owned, claims) = claim(view, spec);
     if !claims.is_empty() {
         reassign(&mut plan, JOBS, &view.job.metadata, claims);
         return plan;
     }
-    advance(&mut plan, &Facts::new(view, spec, &status, owned));
-    plan
+    advance(view, &Facts::new(view, spec, &status, owned))
 }
 
-/// One move. The status goes first: what follows relies on it being written.
-fn advance(plan: &mut Plan, facts: &Facts<'_>) {
-    let leaving = facts.job.metadata.deletion_timestamp.is_some();
+/// Writes the status, and then creates, deletes and releases pods, each independently of the others.
+fn advance(view: &View<'_>, facts: &Facts<'_>) -> Plan {
     let mut outcome = outcome::decide(facts);
     let mut moves = manage::Moves::default();
     if outcome.is_some() {
         moves.abort.clone_from(&facts.active);
     } else {
-        if !leaving {
+        if facts.job.metadata.deletion_timestamp.is_none() {
             moves = manage::moves(facts);
         }
         outcome = outcome::completed(facts);
     }
+
+    let mut plan = Plan::default();
     let tracking = tracking::track(facts, outcome.as_ref());
-    status::report(plan, facts, &tracking, outcome.as_ref());
+    status::report(&mut plan, facts, &tracking, outcome.as_ref());
     if outcome.is_none() {
         plan.wake_after = moves.wait.into_iter().chain(facts.deadline()).min();
     }
-    let untrack = tracking.removals.iter().chain(&moves.delete).map(|pod| untrack(pod));
-    plan.together(untrack);
-    let owner = owner(facts.job);
-    let deletions = moves.abort.iter().chain(&moves.delete).map(|pod| owner.delete(&pod.view));
-    plan.together(deletions);
-    plan.slow_start(manage::creations(facts, &moves));
+
+    // A pod's result and the Job's outcome must be stored before the pods that show them go.
+    plan.branch(Plan::of(tracking.removals.iter().copied().map(untrack)));
+    plan.branch(Plan::of(moves.abort.iter().map(|pod| owner(facts.job).delete(&pod.view))));
+
+    // A conflict of the status shows that the cached counts are outdated, and finished work could run again. A refusal does not.
+    let scaling = manage::scale(facts, &moves);
+    if view.is_status_refused {
+        plan.independent(scaling);
+    } else {
+        plan.branch(scaling);
+    }
+    plan
+}
+
+fn controls(job: &Job, pod: &JobPod<'_>) -> bool {
+    meta::controller_uid(pod.view.object) == job.metadata.uid.as_deref()
 }
 
 fn owner(job: &Job) -> Owner<'_> {
@@ -137,6 +159,8 @@ fn claim<'a>(view: &View<'a>, spec: &JobSpec) -> (Vec<&'a JobPod<'a>>, Vec<Plann
                 let metadata = json!({"ownerReferences": owner.without_us(object), "finalizers": finalizers});
                 claims.push(patch_metadata(object, metadata).into());
             }
+            // A Job that is being deleted releases no relabelled pod, but must still remove its finalizer.
+            Claim::Foreign if controls(view.job, pod) => owned.push(pod),
             Claim::Foreign => {}
         }
     }
@@ -144,8 +168,9 @@ fn claim<'a>(view: &View<'a>, spec: &JobSpec) -> (Vec<&'a JobPod<'a>>, Vec<Plann
 }
 
 /// Lets a pod go that is counted, or need not be.
-fn untrack(pod: &JobPod<'_>) -> PlannedRequest {
-    patch_metadata(pod.view.object, json!({"finalizers": pod.other_finalizers()})).into()
+fn untrack(pod: &JobPod<'_>) -> Plan {
+    let patch = || patch_metadata(pod.view.object, json!({"finalizers": pod.other_finalizers()}));
+    Plan::of(pod.is_tracked().then(patch))
 }
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
@@ -164,7 +189,23 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     {
         *seconds = seconds.saturating_sub(wall_clock::skew(context, item, start.0).as_secs());
     }
-    Some(reconcile(&View { job: &job, pods: &pods, now: context.now, seed: context.seed }))
+
+    let namespace = caches.get(&NAMESPACES, &Key::new("", item.key.namespace.clone()));
+    Some(reconcile(&View {
+        job: &job,
+        pods: &pods,
+        now: context.now,
+        seed: context.seed,
+        is_namespace_terminating: namespace.is_some_and(|namespace| namespace.object.header().deleting),
+        is_status_refused: context.last_failures.of(Verb::UpdateStatus, &JOBS).is_some(),
+    }))
+}
+
+/// A namespace that is being deleted wakes its Jobs.
+fn of_namespace(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
+    if occurrence.both().any(|namespace| namespace.object.header().deleting) {
+        wake.all(JOBS, occurrence.caches.of(&JOBS).in_namespace(&occurrence.key.name));
+    }
 }
 
 /// A pod wakes its Job; an orphan that is new or was relabelled wakes those that may adopt it.

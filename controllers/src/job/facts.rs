@@ -32,6 +32,7 @@ pub(super) struct Facts<'a> {
     pub(super) failed: i32,
     pub(super) now: Timestamp,
     pub(super) seed: u64,
+    pub(super) is_namespace_terminating: bool,
 }
 
 /// What an indexed Job knows beside.
@@ -79,7 +80,6 @@ impl<'a> Facts<'a> {
         };
         let failed = fresh(&uncounted_failed, &|pod| pod.has_failed(job) && counts(job, pod));
         let failed = status.failed.unwrap_or(0) + failed;
-        let (now, seed) = (view.now, view.seed);
         Self {
             job,
             spec,
@@ -91,8 +91,9 @@ impl<'a> Facts<'a> {
             indexed,
             succeeded,
             failed,
-            now,
-            seed,
+            now: view.now,
+            seed: view.seed,
+            is_namespace_terminating: view.is_namespace_terminating,
         }
     }
 

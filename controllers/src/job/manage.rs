@@ -9,13 +9,15 @@ use super::facts::{Facts, Indexed};
 use super::failure_policy::counts;
 use super::labels::{COMPLETION_INDEX, INDEX_FAILURE_COUNT, INDEX_IGNORED_FAILURE_COUNT, TRACKING};
 use super::pods::{JobPod, replaces_only_failed};
-use super::{backoff, owner};
-use crate::framework::plan::{Burst, PlannedRequest};
+use super::{backoff, owner, untrack};
+use crate::framework::plan::{Burst, Plan};
 use crate::meta::{self, Names, size};
 use crate::replica_set::ranking::first_to_go;
 
 /// As upstream: more than this at a time starves other Jobs.
 const BURST: usize = 500;
+/// How many successes may be missing from the status before no more pods are created.
+const UNTRACKED_MAX: i32 = 100;
 const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";
 /// What the letters of a generated name leave of a label's length.
 const BASE_MAX: usize = 58;
@@ -33,36 +35,35 @@ pub(super) struct Moves<'a> {
     pub(super) wait: Option<Duration>,
 }
 
-/// Either deletes or creates.
+/// Which pods are too many, and which are missing.
 pub(super) fn moves<'a>(facts: &Facts<'a>) -> Moves<'a> {
     let active = size(facts.active.len());
     let wanted = if facts.is_suspended() { 0 } else { wanted(facts, active) };
     let mut delete = surplus(facts, usize::try_from(active - wanted).unwrap_or(0).min(BURST));
-    if !delete.is_empty() {
-        delete.truncate(BURST);
-        return Moves { delete, ..Moves::default() };
-    }
+    delete.truncate(BURST);
+    let mut moves = Moves { delete, ..Moves::default() };
+
     let terminating = if replaces_only_failed(facts.job) { size(facts.terminating()) } else { 0 };
     let missing = usize::try_from(wanted - active - terminating).unwrap_or(0).min(BURST);
-    if missing == 0 {
-        return Moves::default();
+    if missing == 0 || facts.is_namespace_terminating {
+        return moves;
     }
     if !facts.has_limit_per_index()
         && let Some(wait) = backoff::of_job(facts.job, &facts.pods, facts.now)
     {
-        return Moves { wait: Some(wait), ..Moves::default() };
+        return Moves { wait: Some(wait), ..moves };
     }
+
     let Some(indexed) = &facts.indexed else {
-        return Moves { create: vec![None; missing], ..Moves::default() };
+        return Moves { create: vec![None; missing], ..moves };
     };
-    let (mut create, mut wait) = (Vec::new(), None::<Duration>);
     for index in pending(facts, indexed, missing) {
         match indexed.replaced.get(&index).and_then(|last| backoff::of_index(last, facts.now)) {
-            None => create.push(Some(index)),
-            Some(left) => wait = Some(wait.map_or(left, |wait| wait.min(left))),
+            None => moves.create.push(Some(index)),
+            Some(left) => moves.wait = Some(moves.wait.map_or(left, |wait| wait.min(left))),
         }
     }
-    Moves { create, wait, ..Moves::default() }
+    moves
 }
 
 /// How many pods should be active.
@@ -110,11 +111,40 @@ fn pending(facts: &Facts<'_>, indexed: &Indexed<'_>, count: usize) -> Vec<i32> {
     indexed.succeeded.or(&failed).with(taken).first_missing(count, indexed.completions)
 }
 
-/// The pods that are missing.
-pub(super) fn creations(facts: &Facts<'_>, moves: &Moves<'_>) -> Vec<PlannedRequest> {
-    let mut names = Names::new(facts.seed);
+/// Deletes the pods that are too many, and creates the missing ones.
+pub(super) fn scale(facts: &Facts<'_>, moves: &Moves<'_>) -> Plan {
+    let mut plan = Plan::default();
     let owner = owner(facts.job);
-    Burst::default().take(moves.create.iter().map(|index| owner.create(&pod(facts, *index, &mut names))))
+    let remove = |pod: &&JobPod<'_>| {
+        // With its finalizer, it would be counted as failed.
+        let mut removal = untrack(pod);
+        removal.request(owner.delete(&pod.view));
+        removal
+    };
+    plan.branch(Plan::of(moves.delete.iter().map(remove)));
+
+    if !moves.create.is_empty() && loses_successes(facts) {
+        let message = format!(
+            "Not creating pods, because {UNTRACKED_MAX} have succeeded without being counted. Find what removes their \
+             finalizer {TRACKING}, such as a webhook, and then delete them"
+        );
+        plan.warn(&owner.about(), "UntrackedPods", message);
+        return plan;
+    }
+
+    let mut names = Names::new(facts.seed);
+    let creations = moves.create.iter().map(|index| owner.create(&pod(facts, *index, &mut names)));
+    plan.slow_start(Burst::default().take(creations));
+    plan
+}
+
+/// Whether pods keep succeeding without being counted, so that the Job would create them without end.
+fn loses_successes(facts: &Facts<'_>) -> bool {
+    let successes = |pods: &[&JobPod<'_>]| size(pods.iter().filter(|pod| pod.has_succeeded()).count());
+    match facts.indexed {
+        Some(_) => facts.pods.chunk_by(|a, b| a.index() == b.index()).any(|same| successes(same) >= UNTRACKED_MAX),
+        None => successes(&facts.pods) - facts.succeeded >= UNTRACKED_MAX,
+    }
 }
 
 fn pod(facts: &Facts<'_>, index: Option<i32>, names: &mut Names) -> Pod {

@@ -1,79 +1,46 @@
-//! Removes the tracking finalizer from pods whose Job no longer exists.
+//! Removes the tracking finalizer from pods that no Job controls.
 
+use apimachinery::stored::OwnerReference;
 use client::Key;
-use client::matching::label_selector;
-use k8s_openapi::api::batch::v1::Job;
 
 use super::{KIND, labels, pods, untrack};
-use crate::framework::caches::Cached;
 use crate::framework::caches::resources::{JOBS, PODS};
+use crate::framework::caches::{Cached, Caches, mentions};
 use crate::framework::plan::{Action, Plan};
 use crate::framework::{Context, Item, Occurrence, Waker};
-use crate::meta;
 
-/// The Job that a pod belongs to; `None` for pods of others.
-enum Belongs {
-    /// To the Job of this name and identity.
-    To(Key, String),
-    /// To a Job once, and to nobody now.
-    ToNobody,
+fn controller(pod: &Cached) -> Option<&OwnerReference> {
+    pod.object.header().owner_references.iter().find(|owner| owner.controller)
 }
 
-fn belongs(pod: &Cached) -> Option<Belongs> {
-    let header = pod.object.header();
-    match header.owner_references.iter().find(|owner| owner.controller) {
-        Some(owner) if &*owner.kind == KIND && owner.api_version.starts_with("batch/") => {
-            Some(Belongs::To(Key::new(&*header.namespace, &*owner.name), owner.uid.to_string()))
-        }
-        Some(_) => None,
-        None => header.label(labels::CONTROLLER_UID).map(|_| Belongs::ToNobody),
-    }
+fn job_key(pod: &Cached, job: &OwnerReference) -> Key {
+    Key::new(&*pod.object.header().namespace, &*job.name)
 }
 
-/// Lets go of a pod, once the store confirms that its Job is gone: the cache of Jobs may lag behind that of pods.
+/// Whether the pod has no controller, or a Job that the cache lacks. Another kind of controller may use the finalizer itself.
+fn is_orphan(caches: &Caches, pod: &Cached) -> bool {
+    let Some(owner) = controller(pod) else { return mentions(pod, labels::TRACKING) };
+    let is_job = &*owner.kind == KIND && owner.api_version.starts_with("batch/");
+    is_job && caches.get(&JOBS, &job_key(pod, owner)).is_none_or(|job| job.object.header().uid != owner.uid)
+}
+
+/// Removes an orphan's finalizer. A Job that adopts the pod adds it again.
 pub(super) fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
-    let entries = [context.caches.get(&PODS, &item.key)?];
-    let belongs = belongs(&entries[0])?;
-    let decoded = pods::decode(&entries);
-    let pod = decoded.first().filter(|pod| pod.is_tracked())?;
+    let entry = context.caches.get(&PODS, &item.key).filter(|pod| is_orphan(context.caches, pod))?;
+    let pod = pods::decode(std::slice::from_ref(&entry)).pop().filter(|pod| pod.is_tracked())?;
+
     let mut plan = Plan::default();
-    match belongs {
-        Belongs::To(key, uid) => {
-            if exists(&context.caches.get(&JOBS, &key), &uid) {
-                return None;
-            }
-            plan.request(Action::confirm_absent(JOBS, key, Some(uid)));
-        }
-        Belongs::ToNobody => {
-            // One that may still be taken in is left to its Job.
-            let jobs = context.caches.of(&JOBS).in_namespace(&item.key.namespace);
-            let adopts = |entry: &Cached| {
-                let job: Option<Job> = crate::framework::caches::decode(entry);
-                let selector = job.and_then(|job| label_selector(job.spec?.selector.as_ref()?));
-                selector.is_some_and(|selector| meta::selects(&selector, pod.view.object.header()))
-            };
-            if jobs.iter().any(adopts) {
-                return None;
-            }
-        }
+    if let Some(job) = controller(&entry) {
+        // The cache of Jobs may lag behind that of pods.
+        plan.request(Action::confirm_absent(JOBS, job_key(&entry, job), Some(job.uid.to_string())));
     }
-    plan.request(untrack(pod));
+    plan.branch(untrack(&pod));
     Some(plan)
 }
 
-fn exists(job: &Option<Cached>, uid: &str) -> bool {
-    job.as_ref().is_some_and(|job| &*job.object.header().uid == uid)
-}
-
-/// A pod without its Job wakes itself.
+/// An orphan wakes itself.
 pub(super) fn of_pod(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
-    let Some(after) = occurrence.after else { return };
-    let orphan = match belongs(after) {
-        None => false,
-        Some(Belongs::ToNobody) => true,
-        Some(Belongs::To(key, uid)) => !exists(&occurrence.caches.get(&JOBS, &key), &uid),
-    };
-    if orphan {
+    if occurrence.after.is_some_and(|pod| is_orphan(occurrence.caches, pod)) {
         wake.key(PODS, occurrence.key.clone());
     }
 }

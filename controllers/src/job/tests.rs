@@ -8,6 +8,7 @@ use crate::testing;
 mod ending;
 mod indexed;
 mod limits;
+mod refusals;
 
 const STARTED: &str = "startTime: '2026-01-01T00:09:00Z', ready: 0, terminating: 0, uncountedTerminatedPods: {}";
 
@@ -20,6 +21,7 @@ fn job(spec: &str, status: &str) -> String {
 }
 
 const OWNER: &str = "ownerReferences: [{apiVersion: batch/v1, kind: Job, name: sum, uid: j1, controller: true}]";
+const DELETED: &str = "deletionTimestamp: '2026-01-01T00:10:00Z'";
 const TRACKED: &str = "finalizers: [batch.kubernetes.io/job-tracking]";
 
 /// A tracked pod of the Job in a phase, with more metadata and more status.
@@ -119,7 +121,7 @@ fn a_job_that_ended_or_is_anothers_is_left_alone() {
     );
     let status = "conditions: [{type: Failed, status: 'True'}]";
     check(
-        &(job("completions: 1, parallelism: 1", status) + &pod("p", "Running", TRACKED, "")),
+        &(job("completions: 1, parallelism: 1", status) + &pod("p", "Running", "", "")),
         expect![[r#"
         nothing to do
     "#]],
@@ -226,9 +228,7 @@ fn a_pod_whose_job_is_gone_is_let_go() {
         nothing to do
     "#]],
     );
-    let orphan = tracked
-        .replace(OWNER, "ownerReferences: []")
-        .replace("labels: {app: sum}", "labels: {batch.kubernetes.io/controller-uid: j1}");
+    let orphan = tracked.replace(OWNER, "ownerReferences: []");
     check(
         &orphan,
         expect![[r#"
@@ -241,4 +241,19 @@ fn a_pod_whose_job_is_gone_is_let_go() {
         nothing to do
     "#]],
     );
+}
+
+#[test]
+fn no_pod_keeps_a_finalizer_that_its_job_will_not_use() {
+    let tracked = pod("p", "Running", TRACKED, "");
+    let finished = job("completions: 1", "conditions: [{type: Failed, status: 'True'}]");
+    let deleted = job("completions: 1", STARTED).replace("uid: j1,", &format!("uid: j1, {DELETED},"));
+    for (item, given) in [
+        ("jobs a/sum", finished.clone() + &tracked),
+        ("jobs a/sum", deleted + &tracked.replace("app: sum", "app: other")),
+        ("pods a/p", finished + &tracked.replace(OWNER, "ownerReferences: []")),
+    ] {
+        let plan = testing::plan_for(&testing::caches(&given), &CONTROLLER, item).to_string();
+        assert!(plan.contains(r#"patch pods a/p {"metadata":{"finalizers":[]"#), "{given}\n{plan}");
+    }
 }

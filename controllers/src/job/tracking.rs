@@ -8,6 +8,7 @@ use super::facts::Facts;
 use super::failure_policy::counts;
 use super::outcome::Outcome;
 use super::pods::JobPod;
+use super::status::condition;
 use crate::meta::size;
 
 /// As upstream: the identities take less than 20 KB of a status, and a large Job does not starve small ones.
@@ -50,7 +51,7 @@ pub(super) fn track<'a>(facts: &Facts<'a>, outcome: Option<&Outcome>) -> Trackin
                 (None, _) if !facts.uncounted_succeeded.contains(pod.uid()) => succeeded.push(pod.uid()),
                 _ => {}
             }
-        } else if pod.has_failed(facts.job) || outcome.is_some_and(|outcome| !outcome.succeeded) {
+        } else if is_failure(facts, outcome, pod) {
             let valid = index.is_none_or(|index| index.is_some());
             if valid && !facts.uncounted_failed.contains(pod.uid()) && counts(facts.job, pod) {
                 failed.push(pod.uid());
@@ -70,6 +71,15 @@ pub(super) fn track<'a>(facts: &Facts<'a>, outcome: Option<&Outcome>) -> Trackin
     }
 }
 
+/// A pod that is stopped because its Job has failed is a failure. One that is stopped because its Job has succeeded is none.
+fn is_failure(facts: &Facts<'_>, outcome: Option<&Outcome>, pod: &JobPod<'_>) -> bool {
+    let has_succeeded = condition(facts.status, "SuccessCriteriaMet").is_some_and(|met| met.status == "True");
+    if has_succeeded && pod.is_leaving() {
+        return false;
+    }
+    pod.has_failed(facts.job) || outcome.is_some_and(|outcome| !outcome.succeeded)
+}
+
 /// Whether a pod may be counted and let go: it ended, or whatever it does makes no difference any longer.
 fn may_go(facts: &Facts<'_>, outcome: Option<&Outcome>, pod: &JobPod<'_>) -> bool {
     if facts.job.metadata.deletion_timestamp.is_some() || pod.has_succeeded() {
@@ -79,6 +89,9 @@ fn may_go(facts: &Facts<'_>, outcome: Option<&Outcome>, pod: &JobPod<'_>) -> boo
         // One that runs is told to end first; it is counted when that is seen.
         return !pod.is_active();
     }
+
+    // An index's last failed pod stays until its replacement carries the count on, unless there can be none.
     let replaced = facts.indexed.as_ref().and_then(|indexed| indexed.replaced.get(&pod.index()?));
-    pod.has_failed(facts.job) && replaced.is_none_or(|replaced| replaced.uid() != pod.uid())
+    let awaits_replacement = !facts.is_namespace_terminating && replaced.is_some_and(|last| last.uid() == pod.uid());
+    pod.has_failed(facts.job) && !awaits_replacement
 }

@@ -3,7 +3,7 @@
 use expect_test::{Expect, expect};
 use serde_json::Value;
 
-use super::{STARTED, TRACKED, check, exit, job, pod};
+use super::{DELETED, STARTED, TRACKED, check, exit, job, pod};
 use crate::framework::plan::Action;
 use crate::testing;
 
@@ -86,16 +86,16 @@ fn pods_of_the_same_or_of_no_index_are_too_many() {
     check(
         &(job(THREE, &format!("active: 4, {STARTED}")) + &given),
         expect![[r#"
-        patch pods a/d {"metadata":{"finalizers":[],"resourceVersion":"10","uid":"d"}}
-        patch pods a/b {"metadata":{"finalizers":[],"resourceVersion":"10","uid":"b"}}
-        patch pods a/c {"metadata":{"finalizers":[],"resourceVersion":"10","uid":"c"}}
-        delete pods a/d
-          say Normal SuccessfulDelete on sum: Deleted pod: d
-        delete pods a/b
-          say Normal SuccessfulDelete on sum: Deleted pod: b
-        delete pods a/c
-          say Normal SuccessfulDelete on sum: Deleted pod: c
-    "#]],
+            patch pods a/d {"metadata":{"finalizers":[],"resourceVersion":"10","uid":"d"}}
+            delete pods a/d
+              say Normal SuccessfulDelete on sum: Deleted pod: d
+            patch pods a/b {"metadata":{"finalizers":[],"resourceVersion":"10","uid":"b"}}
+            delete pods a/b
+              say Normal SuccessfulDelete on sum: Deleted pod: b
+            patch pods a/c {"metadata":{"finalizers":[],"resourceVersion":"10","uid":"c"}}
+            delete pods a/c
+              say Normal SuccessfulDelete on sum: Deleted pod: c
+        "#]],
     );
 }
 
@@ -158,5 +158,18 @@ fn some_of_the_indexes_may_be_enough() {
         delete pods a/b
           say Normal SuccessfulDelete on sum: Deleted pod: b
     "#]],
+    );
+}
+
+#[test]
+fn a_pod_that_is_stopped_by_its_jobs_success_is_no_failure() {
+    let met = "conditions: [{type: SuccessCriteriaMet, status: 'True', reason: SuccessPolicy, message: Matched}]";
+    let given = job(THREE, &format!("completedIndexes: '2', succeeded: 1, {met}, {STARTED}"))
+        + &pod("b", "Running", &format!("{TRACKED}, {DELETED}, {}", of_index(1, "")), "");
+    testing::check_lines(
+        &super::CONTROLLER,
+        "jobs a/sum",
+        &[given],
+        &[r#""status":{"terminating":1}"#, "patch pods a/b"],
     );
 }
