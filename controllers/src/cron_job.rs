@@ -11,12 +11,13 @@ use std::time::Duration;
 use client::Key;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
 use crate::framework::caches::decode;
 use crate::framework::caches::resources::{CRON_JOBS, JOBS};
 use crate::framework::plan::{Action, Plan, PlannedRequest, normal, warning};
-use crate::framework::{Context, Controller, Item, Watch, controller_of, itself};
+use crate::framework::{Context, Controller, Item, Verb, Watch, controller_of, itself};
 use crate::meta;
 
 mod children;
@@ -54,6 +55,8 @@ pub struct View<'a> {
     pub taken: &'a [String],
     /// The time of day.
     pub now: Timestamp,
+    /// Whether the last write of its status was refused.
+    pub is_status_refused: bool,
 }
 
 /// Decides.
@@ -61,11 +64,14 @@ pub fn reconcile(view: &View<'_>) -> Plan {
     let mut plan = Plan::default();
     let children = Children::new(&mut plan, view);
     if let Some(patch) = children.news(view) {
-        // The next move follows when this is seen.
-        plan.request(status(view, patch, children.last_schedule));
-        return plan;
+        plan.independent(status(view, patch, children.last_schedule));
+        // The next move follows when this is seen, but a status that is refused must not stop the schedule.
+        if !view.is_status_refused {
+            return plan;
+        }
     }
-    history::clean_up(&mut plan, view);
+    plan.independent(history::clean_up(view, children.last_schedule));
+
     let spec = &view.cron_job.spec;
     if view.cron_job.metadata.deletion_timestamp.is_some() || spec.suspend == Some(true) {
         return plan;
@@ -131,11 +137,16 @@ fn seconds(time: Timestamp) -> String {
 /// The Job of a time of the schedule.
 fn job(cron_job: &CronJob, time: Timestamp, timetable: &Timetable) -> Job {
     let template = &cron_job.spec.job_template;
-    let mut metadata = template.metadata.clone().unwrap_or_default();
-    metadata.name = Some(job_name(cron_job, time));
-    metadata.namespace.clone_from(&cron_job.metadata.namespace);
-    metadata.annotations.get_or_insert_default().insert(SCHEDULED.to_owned(), timetable.local(time));
-    metadata.owner_references = Some(vec![meta::controller_reference(cron_job)]);
+    let ObjectMeta { labels, mut annotations, .. } = template.metadata.clone().unwrap_or_default();
+    annotations.get_or_insert_default().insert(SCHEDULED.to_owned(), timetable.local(time));
+    let metadata = ObjectMeta {
+        name: Some(job_name(cron_job, time)),
+        namespace: cron_job.metadata.namespace.clone(),
+        labels,
+        annotations,
+        owner_references: Some(vec![meta::controller_reference(cron_job)]),
+        ..ObjectMeta::default()
+    };
     Job { metadata, spec: template.spec.clone(), status: None }
 }
 
@@ -158,7 +169,8 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let others = caches.of(&JOBS).in_namespace(&item.key.namespace).into_iter();
     let names = others.map(|entry| Key::of(&entry.object).name.to_string());
     let taken: Vec<String> = names.filter(|name| name.starts_with(&prefix)).collect();
-    Some(reconcile(&View { cron_job: &cron_job, jobs: &jobs, taken: &taken, now: context.now }))
+    let is_status_refused = context.last_failures.of(Verb::UpdateStatus, &CRON_JOBS).is_some();
+    Some(reconcile(&View { cron_job: &cron_job, jobs: &jobs, taken: &taken, now: context.now, is_status_refused }))
 }
 
 #[cfg(test)]

@@ -1,15 +1,21 @@
 //! Deletes finished Jobs beyond the history limits.
 
+use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
 
-use super::View;
+use super::{View, job_name, runs};
 use crate::framework::plan::{Deletion, Plan, PlannedRequest, normal, warning};
 use crate::job::finished;
 use crate::meta;
 use crate::shared::wall_clock;
 
 /// Deletes the oldest Jobs beyond the limits.
-pub(super) fn clean_up(plan: &mut Plan, view: &View<'_>) {
+pub(super) fn clean_up(view: &View<'_>, last_schedule: Option<Timestamp>) -> Plan {
+    // Until the status has the last scheduled time, only its Job keeps that time from running again.
+    let unrecorded = last_schedule.filter(|time| runs::last_schedule(view.cron_job) != Some(*time));
+    let kept = unrecorded.map(|time| job_name(view.cron_job, time));
+
+    let mut deletions = Vec::new();
     let spec = &view.cron_job.spec;
     for (end, limit) in [("Complete", spec.successful_jobs_history_limit), ("Failed", spec.failed_jobs_history_limit)] {
         let Some(limit) = limit.and_then(|limit| usize::try_from(limit).ok()) else { continue };
@@ -24,10 +30,9 @@ pub(super) fn clean_up(plan: &mut Plan, view: &View<'_>) {
             (start.is_none(), !is_ahead, start, job.metadata.name.clone())
         });
         let surplus = ended.len().saturating_sub(limit);
-        let deletions =
-            ended.into_iter().take(surplus).map(|job| delete(view, job, "it is beyond its CronJob's history limit"));
-        plan.together(deletions);
+        deletions.extend(ended.into_iter().take(surplus).filter(|job| job.metadata.name != kept));
     }
+    Plan::of(deletions.into_iter().map(|job| delete(view, job, "it is beyond its CronJob's history limit")))
 }
 
 /// Deletes a Job, and says so.

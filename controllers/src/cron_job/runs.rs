@@ -79,7 +79,7 @@ fn created(cron_job: &CronJob) -> Option<Timestamp> {
     cron_job.metadata.creation_timestamp.as_ref().map(|time| time.0)
 }
 
-fn last_schedule(cron_job: &CronJob) -> Option<Timestamp> {
+pub(super) fn last_schedule(cron_job: &CronJob) -> Option<Timestamp> {
     Some(cron_job.status.as_ref()?.last_schedule_time.as_ref()?.0)
 }
 

@@ -3,6 +3,9 @@
 use expect_test::{Expect, expect};
 
 use super::CONTROLLER;
+use crate::framework::Verb;
+use crate::framework::caches::resources::CRON_JOBS;
+use crate::framework::plan::{Action, Plan};
 use crate::testing;
 
 /// A CronJob of these fields and this status.
@@ -324,6 +327,52 @@ fn a_clock_that_is_set_back_repeats_no_run_whose_job_is_gone() {
         &cron_job(EVERY_FIVE, &last(55)),
         expect![[r#"
         say Warning AlreadyRan on tick: Not starting job because 2026-01-01T00:10:00Z has run already: a clock was set back
+        wake after 300s
+    "#]],
+    );
+}
+
+fn plan(given: &str) -> Plan {
+    testing::plan_for(&testing::caches(given), &CONTROLLER, "cronjobs a/tick")
+}
+
+#[test]
+fn a_job_gets_only_the_labels_and_annotations_of_its_template() {
+    let pasted = "annotations: {a: b}, generateName: x, uid: u, resourceVersion: '4', finalizers: [a.b/c], labels:";
+    let request = plan(&cron_job(EVERY_FIVE, "").replace("labels:", pasted)).into_requests().next().unwrap();
+    let Action::Create { body, .. } = request.action else { panic!("{request:?}") };
+    let mut fields = Vec::from_iter(body["metadata"].as_object().unwrap().keys());
+    fields.sort();
+    assert_eq!(fields, ["annotations", "labels", "name", "namespace", "ownerReferences"]);
+    assert_eq!(body["metadata"]["annotations"]["a"], "b");
+}
+
+#[test]
+fn an_old_job_that_cannot_be_deleted_stops_nothing_else() {
+    let spec = format!("{EVERY_FIVE}, successfulJobsHistoryLimit: 0, failedJobsHistoryLimit: 0");
+    let status = format!("{}, lastSuccessfulTime: '2026-01-01T00:05:40Z'", last(5));
+    let given = cron_job(&spec, &status) + &complete(5) + &complete(3).replace("Complete", "Failed");
+    let done = plan(&given).despite("delete jobs.batch a/tick-29453765");
+    assert!(done.contains("delete jobs.batch a/tick-29453763") && done.contains("create jobs.batch"), "{done}");
+}
+
+#[test]
+fn a_refused_status_stops_no_run_and_keeps_the_last_job() {
+    let spec = format!("{EVERY_FIVE}, successfulJobsHistoryLimit: 0");
+    let given = cron_job(&spec, "") + &complete(3) + &complete(5);
+    let refusal = (Verb::UpdateStatus, CRON_JOBS, "denied");
+    testing::check_failed(
+        &CONTROLLER,
+        "cronjobs a/tick",
+        &given,
+        refusal,
+        expect![[r#"
+        patch cronjobs.batch/status a/tick {"metadata":{"resourceVersion":"7"},"status":{"lastScheduleTime":"2026-01-01T00:05:00Z","lastSuccessfulTime":"2026-01-01T00:05:40Z"}}
+        delete jobs.batch a/tick-29453763
+          say Normal SuccessfulDelete on tick: Deleted job tick-29453763
+        create jobs.batch a/tick-29453770 labels={"app":"tick"} annotations={"batch.kubernetes.io/cronjob-scheduled-timestamp":"2026-01-01T00:10:00Z"}
+          say Normal SuccessfulCreate on tick: Created job tick-29453770
+        patch cronjobs.batch/status a/tick {"metadata":{"annotations":{"kontiki.io/scheduled-runs":"2026-01-01T00:10:00Z/"},"resourceVersion":"7"},"status":{"lastScheduleTime":"2026-01-01T00:10:00Z"}}
         wake after 300s
     "#]],
     );
