@@ -4,6 +4,7 @@
 //! that every resource is empty before the finalizer is removed. An aggregated API that is unavailable blocks only the
 //! namespaces in which it was last seen to have objects. Conditions report what blocks the deletion.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use client::{Key, Resource};
@@ -16,7 +17,7 @@ use crate::framework::caches::AggregatedApi;
 use crate::framework::caches::resources::{EVENTS, NAMESPACES, PODS};
 use crate::framework::plan::merge_diff::{json as to_json, merge_diff};
 use crate::framework::plan::{Action, Plan, Precondition};
-use crate::framework::{Context, Controller, Failure, Item, Occurrence, Waker, Watch, itself};
+use crate::framework::{Context, Controller, Failure, Item, Occurrence, Verb, Waker, Watch, itself};
 use crate::shared::protection::wake_waiting;
 
 const FINALIZER: &str = "kubernetes";
@@ -57,8 +58,8 @@ pub struct Content {
     pub count: usize,
     /// How many of them are not on their way out yet.
     pub untouched: usize,
-    /// How many each finalizer holds back.
-    pub finalizers: Vec<(String, usize)>,
+    /// The finalizers of the others, once for each object.
+    pub finalizers: Vec<String>,
 }
 
 /// Whether things may still be made in it.
@@ -72,32 +73,44 @@ fn reconcile(view: &View<'_>, aggregated: &[AggregatedApi], last_failure: Option
     let metadata = &view.namespace.metadata;
     let Some(name) = metadata.name.clone().filter(|_| metadata.deletion_timestamp.is_some()) else { return plan };
     let blocking = Vec::from_iter(aggregated.iter().filter(|api| blocks(view, api)));
-    report(&mut plan, view, &name, findings(view, &blocking, last_failure));
     if !blocking.is_empty() {
         plan.wake(RECHECK);
     }
+
     let api_of = |resource: &Resource| aggregated.iter().find(|api| api.serves(resource));
-    let is_available = |resource: &&Resource| api_of(resource).is_none_or(|api| api.error.is_none());
-    let has_pods = view.contents.iter().any(|content| content.resource == PODS);
-    let due = view.contents.iter().filter(|content| content.untouched > 0 && (!has_pods || content.resource == PODS));
+    let available = view.resources.iter().filter(|resource| api_of(resource).is_none_or(|api| api.error.is_none()));
+    let content_of = |resource: &Resource| view.contents.iter().find(|content| content.resource == *resource);
+    let is_due = |resource: &&Resource| {
+        // Events have no cache, and an aggregated resource may have none.
+        let is_uncached = **resource == EVENTS || api_of(resource).is_some();
+        let has_objects = content_of(resource).map_or(is_uncached, |content| content.untouched > 0);
+        has_objects && (**resource == PODS || content_of(&PODS).is_none())
+    };
     let uid = metadata.uid.clone().unwrap_or_default();
     let delete_all = |resource: &Resource| Action::DeleteAll {
         resource: resource.clone(),
         namespace: name.clone(),
         uid: uid.clone(),
     };
-    plan.together(due.map(|content| &content.resource).filter(is_available).map(delete_all));
+    let deletions = available.clone().filter(is_due).map(delete_all);
+
+    let status = Plan::of(status(view, &name, findings(view, &blocking, last_failure)));
+    if last_failure.is_none() && reported(view, CONTENT_FAILURE).is_some() {
+        // Only deletions that succeed show that the failure is over: a new leader has not tried them yet.
+        plan.together(deletions);
+        plan.branch(status);
+    } else {
+        plan.independent(status);
+        plan.together(deletions);
+    }
     if !view.contents.is_empty() || !blocking.is_empty() {
         return plan;
     }
-    let available = Vec::from_iter(view.resources.iter().filter(is_available));
-    // Events have no cache, and an aggregated resource may have none.
-    let uncached = available.iter().copied().filter(|resource| **resource == EVENTS || api_of(resource).is_some());
-    plan.together(uncached.map(delete_all));
+
     let empty = |resource: &Resource| {
         Action::Confirm(Precondition::Empty { resource: resource.clone(), namespace: name.clone() })
     };
-    plan.together(available.into_iter().map(empty));
+    plan.together(available.map(empty));
     finalize(&mut plan, view.namespace, name);
     plan
 }
@@ -138,7 +151,7 @@ fn finalize(plan: &mut Plan, namespace: &Namespace, name: String) {
 }
 
 /// Says in the conditions what holds the deletion up, which is what a hanging deletion is asked for.
-fn report(plan: &mut Plan, view: &View<'_>, name: &str, findings: Findings) {
+fn status(view: &View<'_>, name: &str, findings: Findings) -> Option<Action> {
     let mut status = view.namespace.status.clone().unwrap_or_default();
     let before = to_json(&status);
     status.phase = Some("Terminating".to_owned());
@@ -157,10 +170,8 @@ fn report(plan: &mut Plan, view: &View<'_>, name: &str, findings: Findings) {
         };
         conditions.insert(present.unwrap_or(conditions.len()), condition);
     }
-    if let Some(patch) = merge_diff(&before, &to_json(&status)) {
-        let key = Key::new("", name);
-        plan.request(Action::patch_status(NAMESPACES, key, json!({"status": patch})));
-    }
+    let patch = merge_diff(&before, &to_json(&status))?;
+    Some(Action::patch_status(NAMESPACES, Key::new("", name), json!({"status": patch})))
 }
 
 /// Type, whether it holds, reason and message of each condition.
@@ -169,11 +180,19 @@ type Findings = [(&'static str, bool, &'static str, String); 5];
 fn findings(view: &View<'_>, blocking: &[&AggregatedApi], failure: Option<&Failure>) -> Findings {
     let blocker = |api: &&AggregatedApi| format!("APIService {}.{} is unavailable", api.version, api.group);
     let blockers = Vec::from_iter(blocking.iter().map(blocker));
-    let instances = |content: &Content| format!("{} has {} resource instances", content.resource, content.count);
-    let contents: Vec<String> = view.contents.iter().map(instances).collect();
-    let held = view.contents.iter().flat_map(|content| &content.finalizers);
-    let held: Vec<String> =
-        held.map(|(finalizer, count)| format!("{finalizer} in {count} resource instances")).collect();
+    let instances = |Content { resource, count, .. }: &Content| {
+        format!("{}.{} has {count} resource instances", resource.plural, resource.group)
+    };
+    let mut contents: Vec<String> = view.contents.iter().map(instances).collect();
+    contents.sort();
+
+    let mut held = BTreeMap::<&str, usize>::new();
+    for finalizer in view.contents.iter().flat_map(|content| &content.finalizers) {
+        *held.entry(finalizer).or_default() += 1;
+    }
+    let held =
+        Vec::from_iter(held.iter().map(|(finalizer, count)| format!("{finalizer} in {count} resource instances")));
+
     let fine = |kind, reason, message: &str| (kind, false, reason, message.to_owned());
     [
         if blockers.is_empty() {
@@ -235,7 +254,11 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let contents: Vec<Content> =
         resources.iter().filter_map(|resource| content(context, resource, &item.key.name)).collect();
     let view = View { namespace: &namespace, resources: &resources, contents: &contents, now: context.now };
-    Some(reconcile(&view, &aggregated, context.last_failures.iter().find(|failure| !failure.is_race())))
+
+    // A refused write of the namespace itself is no failure to delete its contents.
+    let own = [Verb::Update, Verb::UpdateStatus].map(|verb| context.last_failures.of(verb, &NAMESPACES));
+    let failure = context.last_failures.iter().find(|failure| !failure.is_race() && !own.contains(&Some(failure)));
+    Some(reconcile(&view, &aggregated, failure))
 }
 
 fn content(context: &Context<'_>, resource: &Resource, namespace: &str) -> Option<Content> {
@@ -244,18 +267,9 @@ fn content(context: &Context<'_>, resource: &Resource, namespace: &str) -> Optio
         return None;
     }
     let untouched = entries.iter().filter(|entry| !entry.object.header().deleting).count();
-    let mut finalizers = std::collections::BTreeMap::<String, usize>::new();
-    for entry in entries.iter().filter(|entry| entry.object.header().deleting) {
-        for finalizer in crate::framework::caches::finalizers(entry) {
-            *finalizers.entry(finalizer).or_default() += 1;
-        }
-    }
-    Some(Content {
-        resource: resource.clone(),
-        count: entries.len(),
-        untouched,
-        finalizers: finalizers.into_iter().collect(),
-    })
+    let deleting = entries.iter().filter(|entry| entry.object.header().deleting);
+    let finalizers = deleting.flat_map(crate::framework::caches::finalizers).collect();
+    Some(Content { resource: resource.clone(), count: entries.len(), untouched, finalizers })
 }
 
 /// Every object that leaves a terminating namespace brings its end nearer.
@@ -316,23 +330,58 @@ status: {phase: Terminating, conditions: [
     fn pods_go_before_other_contents_and_what_remains_is_said() {
         let pod = "{apiVersion: v1, kind: Pod, metadata: {name: p, namespace: a, deletionTimestamp: '2026-01-01T00:00:00Z', finalizers: [example.com/x]}}";
         let map = "{apiVersion: v1, kind: ConfigMap, metadata: {name: m, namespace: a}}";
-        let given = format!("{TERMINATING}\n---\n{pod}\n---\n{map}");
+        let held = pod.replace("Pod", "ConfigMap");
+        let given = format!("{TERMINATING}\n---\n{pod}\n---\n{map}\n---\n{held}");
         check(
             &CONTROLLER,
             "namespaces a",
             &given,
             expect![[r#"
-            patch namespaces/status a {"status":{"conditions":[{"lastTransitionTime":"2026-01-01T00:00:00Z","message":"All resources successfully discovered","reason":"ResourcesDiscovered","status":"False","type":"NamespaceDeletionDiscoveryFailure"},{"lastTransitionTime":"2026-01-01T00:00:00Z","message":"All legacy kube types successfully parsed","reason":"ParsedGroupVersions","status":"False","type":"NamespaceDeletionGroupVersionParsingFailure"},{"lastTransitionTime":"2026-01-01T00:00:00Z","message":"All content successfully deleted, may be waiting on finalization","reason":"ContentDeleted","status":"False","type":"NamespaceDeletionContentFailure"},{"lastTransitionTime":"2026-01-01T00:10:00Z","message":"Some resources are remaining: configmaps has 1 resource instances, pods has 1 resource instances","reason":"SomeResourcesRemain","status":"True","type":"NamespaceContentRemaining"},{"lastTransitionTime":"2026-01-01T00:10:00Z","message":"Some content in the namespace has finalizers remaining: example.com/x in 1 resource instances","reason":"SomeFinalizersRemain","status":"True","type":"NamespaceFinalizersRemaining"}]}}
-        "#]],
+                patch namespaces/status a {"status":{"conditions":[{"lastTransitionTime":"2026-01-01T00:00:00Z","message":"All resources successfully discovered","reason":"ResourcesDiscovered","status":"False","type":"NamespaceDeletionDiscoveryFailure"},{"lastTransitionTime":"2026-01-01T00:00:00Z","message":"All legacy kube types successfully parsed","reason":"ParsedGroupVersions","status":"False","type":"NamespaceDeletionGroupVersionParsingFailure"},{"lastTransitionTime":"2026-01-01T00:00:00Z","message":"All content successfully deleted, may be waiting on finalization","reason":"ContentDeleted","status":"False","type":"NamespaceDeletionContentFailure"},{"lastTransitionTime":"2026-01-01T00:10:00Z","message":"Some resources are remaining: configmaps. has 2 resource instances, pods. has 1 resource instances","reason":"SomeResourcesRemain","status":"True","type":"NamespaceContentRemaining"},{"lastTransitionTime":"2026-01-01T00:10:00Z","message":"Some content in the namespace has finalizers remaining: example.com/x in 2 resource instances","reason":"SomeFinalizersRemain","status":"True","type":"NamespaceFinalizersRemaining"}]}}
+            "#]],
         );
         let running = "{apiVersion: v1, kind: Pod, metadata: {name: p, namespace: a}}";
-        for (given, deleted) in [(vec![TERMINATING, running, map], "pods"), (vec![TERMINATING, map], "configmaps")] {
-            let given = Vec::from_iter(given.into_iter().map(str::to_owned));
-            check_lines(
+        let lines = ["SomeResourcesRemain", "delete all pods"];
+        check_lines(&CONTROLLER, "namespaces a", &[TERMINATING, running, map].map(str::to_owned), &lines);
+    }
+
+    #[test]
+    fn a_refused_write_stops_no_other_deletion() {
+        let objects = ["v1, kind: ConfigMap", "apps/v1, kind: ReplicaSet"]
+            .map(|kind| format!("\n---\n{{apiVersion: {kind}, metadata: {{name: x, namespace: a}}}}"));
+        let plan = plan_for(&caches(&(TERMINATING.to_owned() + &objects.concat())), &CONTROLLER, "namespaces a");
+        for refused in ["namespaces/status", "delete all configmaps"] {
+            let done = plan.despite(refused);
+            assert!(done.contains("delete all events") && done.contains("delete all replicasets"), "{done}");
+        }
+    }
+
+    #[test]
+    fn a_new_leader_clears_a_failure_only_after_the_deletions() {
+        let failed = TERMINATING.replace("'False', reason: ContentDeleted", "'True', reason: ContentDeletionFailed");
+        let given = failed + "\n---\n{apiVersion: v1, kind: Pod, metadata: {name: p, namespace: a}}";
+        let plan = plan_for(&caches(&given), &CONTROLLER, "namespaces a");
+        assert!(plan.to_string().contains(r#""reason":"ContentDeleted""#), "{plan}");
+        assert_eq!(plan.despite("delete all pods"), "");
+    }
+
+    #[test]
+    fn a_refused_write_of_the_namespace_is_no_failure_of_its_contents() {
+        for verb in [Verb::Update, Verb::UpdateStatus] {
+            let refusal = (verb, NAMESPACES, "denied");
+            crate::testing::check_failed(
                 &CONTROLLER,
                 "namespaces a",
-                &given,
-                &["SomeResourcesRemain", &format!("delete all {deleted}")],
+                TERMINATING,
+                refusal,
+                expect![[r#"
+                delete all events in a
+                confirm no configmaps in a
+                confirm no events in a
+                confirm no pods in a
+                confirm no replicasets.apps in a
+                put namespaces/finalize a
+            "#]],
             );
         }
     }
