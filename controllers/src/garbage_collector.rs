@@ -13,10 +13,12 @@ use apimachinery::stored::OwnerReference;
 use client::event_recorder::subject;
 use client::{Key, Resource};
 use k8s_openapi::api::core::v1::ObjectReference;
-use serde_json::{Value, json};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1 as api;
+use serde::Deserialize;
+use serde_json::json;
 
 use crate::framework::caches::resources::{CONTROLLER_REVISIONS, ENDPOINT_SLICES, JOBS, LEASES, PODS, REPLICA_SETS};
-use crate::framework::caches::{Cached, Caches, Lookup, finalizers};
+use crate::framework::caches::{Cached, Caches, Lookup, decode_as, finalizers};
 use crate::framework::plan::{Action, Deletion, Plan, PlannedRequest, Precondition, Propagation, normal};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
 
@@ -109,7 +111,8 @@ fn collect(view: &View<'_>) -> Plan {
         }
     }
 
-    let kept: Vec<_> = view.owners.iter().filter(|(_, owner)| owner.keeps()).map(|(reference, _)| *reference).collect();
+    let kept: Vec<_> =
+        view.owners.iter().filter(|(_, owner)| owner.keeps()).map(|(reference, _)| &*reference.uid).collect();
     if kept.len() == view.owners.len() {
         return plan;
     }
@@ -117,7 +120,9 @@ fn collect(view: &View<'_>) -> Plan {
     if kept.is_empty() {
         plan.request(delete(view));
     } else {
-        plan.request(owners_patch(view.resource, view.object, kept.into_iter()));
+        plan.together(owners_patch(view.resource, view.object, |owners| {
+            owners.retain(|owner| kept.contains(&&*owner.uid))
+        }));
     }
     plan
 }
@@ -155,9 +160,12 @@ fn finalize(view: &View<'_>) -> Plan {
         return plan;
     } else if waits_for_itself(caches, &header.uid) {
         // Owners in a cycle would wait for each other for ever: this one stops holding up its own.
-        let unblocked =
-            header.owner_references.iter().map(|owner| OwnerReference { block_owner_deletion: false, ..owner.clone() });
-        plan.request(owners_patch(view.resource, view.object, unblocked.collect::<Vec<_>>().iter()));
+        plan.together(owners_patch(view.resource, view.object, |owners| {
+            owners
+                .iter_mut()
+                .filter_map(|owner| owner.block_owner_deletion.as_mut())
+                .for_each(|blocks| *blocks = false);
+        }));
     } else if caches.dependents(&header.uid).iter().any(|(_, dependent)| blocks(dependent, &header.uid)) {
         plan.wake(LOOK_AGAIN);
     } else {
@@ -179,11 +187,9 @@ fn blocks(dependent: &Cached, owner: &str) -> bool {
 fn orphan(plan: &mut Plan, view: &View<'_>) {
     let uid = &view.object.object.header().uid;
     let forget = |(resource, dependent): &(Resource, Cached)| {
-        let owners = dependent.object.header().owner_references.iter();
-        let rest = owners.filter(|reference| reference.uid != *uid);
-        owners_patch(resource, dependent, rest)
+        owners_patch(resource, dependent, |owners| owners.retain(|owner| *owner.uid != **uid))
     };
-    plan.together(view.context.caches.dependents(uid).iter().map(forget));
+    plan.together(view.context.caches.dependents(uid).iter().filter_map(forget));
 
     // A dependent that the caches do not show yet would be collected once the owner is gone.
     if !view.context.env.has(InjectedBug::OrphanByOldCaches) {
@@ -199,21 +205,19 @@ fn without_finalizer(view: &View<'_>, finalizer: &str) -> Action {
     Action::update_cached(view.resource.clone(), &view.object.object, json!({"metadata": {"finalizers": rest}}))
 }
 
-fn owners_patch<'a>(resource: &Resource, object: &Cached, owners: impl Iterator<Item = &'a OwnerReference>) -> Action {
-    let owners: Vec<Value> = owners
-        .map(|owner| {
-            let mut value = json!({
-                "apiVersion": owner.api_version, "kind": owner.kind, "name": owner.name, "uid": owner.uid,
-            });
-            for (name, set) in [("controller", owner.controller), ("blockOwnerDeletion", owner.block_owner_deletion)] {
-                if set {
-                    value[name] = true.into();
-                }
-            }
-            value
-        })
-        .collect();
-    Action::update_cached(resource.clone(), &object.object, json!({"metadata": {"ownerReferences": owners}}))
+/// Edits the owner references as they were written: the header does not tell `false` from absent.
+fn owners_patch(
+    resource: &Resource,
+    object: &Cached,
+    edit: impl FnOnce(&mut Vec<api::OwnerReference>),
+) -> Option<Action> {
+    #[derive(Deserialize)]
+    struct Object {
+        metadata: api::ObjectMeta,
+    }
+    let mut owners = decode_as::<Object>(resource, object)?.metadata.owner_references?;
+    edit(&mut owners);
+    Some(Action::update_cached(resource.clone(), &object.object, json!({"metadata": {"ownerReferences": owners}})))
 }
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
@@ -273,15 +277,19 @@ fn waits_for_itself(caches: &Caches, uid: &str) -> bool {
 /// An object wakes itself when its owners or its fate changed, its dependents when it leaves, its owners when it left.
 fn woken(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     let [before, after] = [occurrence.before, occurrence.after].map(|entry| entry.map(|entry| entry.object.header()));
-    let changed = after.is_some_and(|after| match before {
-        Some(before) => before.deleting != after.deleting || before.owner_references != after.owner_references,
+    let is_replaced = before.zip(after).is_some_and(|(before, after)| before.uid != after.uid);
+    // A repeated deletion can change the cascade.
+    let has_new_finalizers = || occurrence.before.map(finalizers) != occurrence.after.map(finalizers);
+    let changed = after.is_some_and(|after| match before.filter(|_| !is_replaced) {
+        Some(before) if before.deleting != after.deleting => true,
+        Some(before) => before.owner_references != after.owner_references || (after.deleting && has_new_finalizers()),
         None => after.deleting || !after.owner_references.is_empty(),
     });
     if changed {
         itself(occurrence, wake);
     }
 
-    let leaves = after.is_none_or(|after| after.deleting && changed);
+    let leaves = is_replaced || after.is_none_or(|after| after.deleting && changed);
     for entry in occurrence.both() {
         if leaves {
             for (resource, dependent) in occurrence.caches.dependents(&entry.object.header().uid) {
@@ -310,7 +318,8 @@ mod tests {
 
     use super::CONTROLLER;
     use crate::framework::caches::Served;
-    use crate::testing::{caches, check, check_lines, plan_for};
+    use crate::framework::{Item, Occurrence, Waker};
+    use crate::testing::{caches, check, check_lines, parse_item, plan_for};
 
     const OWNED: &str = "
 apiVersion: v1
@@ -456,8 +465,8 @@ metadata: {name: p, namespace: a, uid: p1, resourceVersion: '5', ownerReferences
             "configmaps a/one",
             &(waiting("one", "three") + &chain),
             expect![[r#"
-            patch configmaps a/one {"metadata":{"ownerReferences":[{"apiVersion":"v1","kind":"ConfigMap","name":"three","uid":"three"}],"resourceVersion":"10"}}
-        "#]],
+                patch configmaps a/one {"metadata":{"ownerReferences":[{"apiVersion":"v1","blockOwnerDeletion":false,"kind":"ConfigMap","name":"three","uid":"three"}],"resourceVersion":"10"}}
+            "#]],
         );
         check(
             &CONTROLLER,
@@ -482,5 +491,43 @@ metadata: {name: p, namespace: a, uid: p1, resourceVersion: '5', ownerReferences
             patch replicasets.apps a/r {"metadata":{"finalizers":[],"resourceVersion":"9"}}
         "#]],
         );
+    }
+
+    #[test]
+    fn a_dependent_that_cannot_be_orphaned_keeps_its_owner_but_stops_no_other() {
+        let deleting = ", deletionTimestamp: '2026-01-01T00:00:00Z', finalizers: [orphan]";
+        let other = OWNED
+            .replace("name: p,", "name: q,")
+            .replace("}]}", "}, {apiVersion: v1, kind: Pod, name: x, uid: x, controller: false}]}");
+        let given = format!("{}\n---\n{other}", owner("r1", deleting));
+        let done = plan_for(&caches(&given), &CONTROLLER, "replicasets a/r").despite("patch pods a/p");
+        assert!(done.starts_with("patch pods a/q") && done.lines().count() == 1, "{done}");
+        assert!(done.contains(r#""controller":false"#), "the other reference stays as it was written: {done}");
+    }
+
+    #[test]
+    fn a_changed_cascade_or_a_replaced_owner_wakes_the_dependents() {
+        let deleting =
+            |finalizers: &str| format!(", deletionTimestamp: '2026-01-01T00:00:00Z', finalizers: [{finalizers}]");
+        let Item { resource, key } = parse_item("replicasets a/r");
+        let before = caches(&owner("r1", &deleting("a.b/c"))).get(&resource, &key);
+        for (given, expected) in [
+            (owner("r1", &deleting("a.b/c")), vec![]),
+            (owner("r1", &deleting("a.b/c, foregroundDeletion")), vec!["p", "r"]),
+            (owner("r2", &deleting("a.b/c")), vec!["p", "r"]),
+        ] {
+            let caches = caches(&given);
+            let after = caches.get(&resource, &key);
+            let occurrence = Occurrence {
+                caches: &caches,
+                resource: &resource,
+                key: &key,
+                before: before.as_ref(),
+                after: after.as_ref(),
+            };
+            let mut woken = std::collections::BTreeSet::new();
+            super::woken(&occurrence, &mut Waker(&mut |item| _ = woken.insert(item.key.name.to_string())));
+            assert_eq!(Vec::from_iter(woken), expected, "{given}");
+        }
     }
 }
