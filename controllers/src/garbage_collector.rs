@@ -10,17 +10,18 @@ use std::time::Duration;
 
 use apimachinery::env::InjectedBug;
 use apimachinery::stored::OwnerReference;
+use apimachinery::view::View as _;
+use apimachinery::view::meta::v1::OwnerReference as OwnerView;
 use client::event_recorder::subject;
 use client::{Key, Resource};
 use k8s_openapi::api::core::v1::ObjectReference;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1 as api;
-use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::framework::caches::resources::{CONTROLLER_REVISIONS, ENDPOINT_SLICES, JOBS, LEASES, PODS, REPLICA_SETS};
-use crate::framework::caches::{Cached, Caches, Lookup, decode_as, finalizers};
+use crate::framework::caches::{Cached, Caches, Lookup, finalizers};
 use crate::framework::plan::{Action, Deletion, Plan, PlannedRequest, Precondition, Propagation, normal};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
+use crate::shared::pod_control::owner_references;
 
 const FOREGROUND: &str = "foregroundDeletion";
 const ORPHAN: &str = "orphan";
@@ -120,9 +121,7 @@ fn collect(view: &View<'_>) -> Plan {
     if kept.is_empty() {
         plan.request(delete(view));
     } else {
-        plan.together(owners_patch(view.resource, view.object, |owners| {
-            owners.retain(|owner| kept.contains(&&*owner.uid))
-        }));
+        plan.request(keep_owners(view.resource, view.object, |uid| kept.contains(&uid)));
     }
     plan
 }
@@ -160,12 +159,11 @@ fn finalize(view: &View<'_>) -> Plan {
         return plan;
     } else if waits_for_itself(caches, &header.uid) {
         // Owners in a cycle would wait for each other for ever: this one stops holding up its own.
-        plan.together(owners_patch(view.resource, view.object, |owners| {
-            owners
-                .iter_mut()
-                .filter_map(|owner| owner.block_owner_deletion.as_mut())
-                .for_each(|blocks| *blocks = false);
-        }));
+        let mut owners = owner_references(&view.object.object);
+        for owner in &mut owners {
+            OwnerView::edit(owner).block_owner_deletion().set(false);
+        }
+        plan.request(owners_patch(view.resource, view.object, &owners));
     } else if caches.dependents(&header.uid).iter().any(|(_, dependent)| blocks(dependent, &header.uid)) {
         plan.wake(LOOK_AGAIN);
     } else {
@@ -186,10 +184,8 @@ fn blocks(dependent: &Cached, owner: &str) -> bool {
 /// The dependents forget the owner, then it may go.
 fn orphan(plan: &mut Plan, view: &View<'_>) {
     let uid = &view.object.object.header().uid;
-    let forget = |(resource, dependent): &(Resource, Cached)| {
-        owners_patch(resource, dependent, |owners| owners.retain(|owner| *owner.uid != **uid))
-    };
-    plan.together(view.context.caches.dependents(uid).iter().filter_map(forget));
+    let forget = |(resource, dependent): &(Resource, Cached)| keep_owners(resource, dependent, |other| *other != **uid);
+    plan.together(view.context.caches.dependents(uid).iter().map(forget));
 
     // A dependent that the caches do not show yet would be collected once the owner is gone.
     if !view.context.env.has(InjectedBug::OrphanByOldCaches) {
@@ -205,19 +201,15 @@ fn without_finalizer(view: &View<'_>, finalizer: &str) -> Action {
     Action::update_cached(view.resource.clone(), &view.object.object, json!({"metadata": {"finalizers": rest}}))
 }
 
-/// Edits the owner references as they were written: the header does not tell `false` from absent.
-fn owners_patch(
-    resource: &Resource,
-    object: &Cached,
-    edit: impl FnOnce(&mut Vec<api::OwnerReference>),
-) -> Option<Action> {
-    #[derive(Deserialize)]
-    struct Object {
-        metadata: api::ObjectMeta,
-    }
-    let mut owners = decode_as::<Object>(resource, object)?.metadata.owner_references?;
-    edit(&mut owners);
-    Some(Action::update_cached(resource.clone(), &object.object, json!({"metadata": {"ownerReferences": owners}})))
+/// Removes the references to all owners but those with the wanted UIDs.
+fn keep_owners(resource: &Resource, object: &Cached, is_wanted: impl Fn(&str) -> bool) -> Action {
+    let mut owners = owner_references(&object.object);
+    owners.retain(|owner| is_wanted(OwnerView::of(owner).uid()));
+    owners_patch(resource, object, &owners)
+}
+
+fn owners_patch(resource: &Resource, object: &Cached, owners: &[Value]) -> Action {
+    Action::update_cached(resource.clone(), &object.object, json!({"metadata": {"ownerReferences": owners}}))
 }
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
