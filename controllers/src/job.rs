@@ -132,7 +132,8 @@ fn advance(view: &View<'_>, facts: &Facts<'_>) -> Plan {
 }
 
 fn controls(job: &Job, pod: &JobPod<'_>) -> bool {
-    meta::controller_uid(pod.view.object) == job.metadata.uid.as_deref()
+    let is_neighbour = job.metadata.namespace.as_deref() == Some(&*pod.view.object.header().namespace);
+    is_neighbour && meta::controller_uid(pod.view.object) == job.metadata.uid.as_deref()
 }
 
 fn owner(job: &Job) -> Owner<'_> {

@@ -1,10 +1,10 @@
 //! Tests of what a Job still does when writes are refused or altered.
 
 use super::{CONTROLLER, DELETED, STARTED, TRACKED, exit, job, pod};
-use crate::framework::caches::resources::PODS;
+use crate::framework::Verb;
+use crate::framework::caches::resources::JOBS;
 use crate::framework::plan::Plan;
-use crate::job::{View, pods, reconcile};
-use crate::testing::{NOW, caches, plan_for};
+use crate::testing::{caches, plan_failed, plan_for};
 
 fn plan(given: &str) -> Plan {
     plan_for(&caches(given), &CONTROLLER, "jobs a/sum")
@@ -45,17 +45,8 @@ fn a_refused_status_keeps_the_finalizers_but_stops_no_creation() {
     let given = job("completions: 2", STARTED) + &pod("p", "Succeeded", TRACKED, &exit(0, "09:30"));
     assert_eq!(plan(&given).despite("jobs.batch/status"), "", "the first failure may be a conflict");
 
-    let caches = caches(&given);
-    let entries = caches.of(&PODS).list();
-    let view = View {
-        job: &caches.typed(&client::Key::new("a", "sum")).unwrap(),
-        pods: &pods::decode(&entries),
-        now: NOW.parse().unwrap(),
-        seed: 7,
-        is_namespace_terminating: false,
-        is_status_refused: true,
-    };
-    let done = reconcile(&view).despite("jobs.batch/status");
+    let refusal = (Verb::UpdateStatus, JOBS, "denied");
+    let done = plan_failed(&caches(&given), &CONTROLLER, "jobs a/sum", refusal).despite("jobs.batch/status");
     assert!(done.starts_with("create pods") && done.lines().count() == 1, "{done}");
 }
 
