@@ -20,11 +20,12 @@ use crate::framework::caches::{Cached, Caches, Digest, decode, mentions};
 use crate::framework::plan::{Action, Plan, PlannedRequest, normal};
 use crate::framework::{Context, Controller, Occurrence, Waker, Watch, itself};
 use crate::meta::{self, reference};
-use crate::shared::forced_deletion::{delete_gracefully, disrupted, patch_status};
+use crate::shared::forced_deletion::{delete_gracefully, mark};
 use crate::shared::pod_control::placed_at;
 
 const NO_EXECUTE: &str = "NoExecute";
 const REASON: &str = "DeletionByDeviceTaintManager";
+const MESSAGE: &str = "Device Taint manager: deleting due to NoExecute taint";
 const CONDITION: &str = "EvictionInProgress";
 /// How often the condition of a rule that evicts is brought up to date.
 const STATUS_PERIOD: Duration = Duration::from_secs(10);
@@ -113,8 +114,7 @@ fn deadline_by_slices(
     deadlines.into_iter().min()
 }
 
-/// A pod gets its condition before it is deleted, so that a Job can tell an eviction from a failure. One that has the condition is
-/// deleted in the first step: a pod whose status cannot be written does not hold up the others.
+/// No pod's writes depend on another's.
 fn evict(context: &Context<'_>, claim: &Key) -> Option<Plan> {
     let caches = context.caches;
     let claim: ResourceClaim = caches.typed(claim)?;
@@ -124,7 +124,9 @@ fn evict(context: &Context<'_>, claim: &Key) -> Option<Plan> {
     if rules.is_empty() && slices.is_empty() {
         return None;
     }
-    let (mut plan, mut first, mut second) = (Plan::default(), Vec::new(), Vec::new());
+
+    let mut plan = Plan::default();
+    let mut evictions = Vec::new();
     for entry in users(caches, &claim) {
         let Some(pod) = decode::<Pod>(&entry) else { continue };
         let since = placed_at(&pod, context.now);
@@ -139,17 +141,11 @@ fn evict(context: &Context<'_>, claim: &Key) -> Option<Plan> {
         let message = format!("Marking for deletion Pod {}", meta::key(&pod.metadata));
         let event = normal(&reference(&pod), "DeviceTaintManagerEviction", message);
         let deletion = PlannedRequest::from(delete_gracefully(&pod, "its device has a NoExecute taint")).say(event);
-        let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
-        if conditions.any(|condition| condition.reason.as_deref() == Some(REASON)) {
-            first.push(deletion);
-        } else {
-            let status = disrupted(&pod, REASON, "Device Taint manager: deleting due to NoExecute taint", context.now);
-            first.push(PlannedRequest::from(patch_status(&pod, &status)));
-            second.push(deletion);
-        }
+        let mut eviction = Plan::of(mark(&pod, REASON, MESSAGE, context.now));
+        eviction.request(deletion);
+        evictions.push(eviction);
     }
-    plan.together(first);
-    plan.together(second);
+    plan.together(evictions);
     Some(plan)
 }
 
@@ -301,5 +297,15 @@ mod tests {
         ] {
             check_lines(&CONTROLLER, "devicetaintrules r", &[POD.to_owned(), claim(""), rule], &[line]);
         }
+    }
+
+    #[test]
+    fn a_pod_whose_status_is_refused_stays_and_holds_up_no_other() {
+        let other = POD.replace("name: p,", "name: q,").replace("u1", "u2");
+        let shared = claim("").replace("uid: u1}", "uid: u1}, {resource: pods, name: q, uid: u2}");
+        let given = [POD.to_owned(), other, shared, slice("n1")].join("\n---\n");
+
+        let done = plan_for(&caches(&given), &CONTROLLER, "resourceclaims a/c").despite("pods/status a/p");
+        assert!(done.contains("delete pods a/q") && !done.contains("a/p"), "{done}");
     }
 }

@@ -19,8 +19,8 @@ use serde_json::json;
 use crate::framework::caches::resources::{LEASES, NODES, PODS};
 use crate::framework::caches::{Cached, decode, mentions, observers};
 use crate::framework::plan::merge_diff::json as to_json;
-use crate::framework::plan::{Action, Plan, normal};
-use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
+use crate::framework::plan::{Action, Plan, PlannedRequest, normal};
+use crate::framework::{Context, Controller, Item, Occurrence, Verb, Waker, Watch, itself};
 use crate::meta;
 use crate::node_health::{is_well, readiness};
 use kontiki_api::{
@@ -77,31 +77,36 @@ pub struct View<'a> {
     pub eviction_after: Duration,
     /// Whether a pod that another one of its name follows is given up with its node at once; only an injected bug does that.
     pub gives_up_named: bool,
+    /// Whether the last write of the node's status has failed.
+    pub is_status_refused: bool,
     /// The time of day.
     pub now: Timestamp,
 }
 
-/// Makes one move at a time: conditions, then taints, then pods. The next follows when the cache shows the last.
+/// A lost node first gets its conditions. Its taints follow when the cache shows them.
 ///
-/// `why_silent` is the reason for the conditions of a lost node.
+/// `why_silent` is the reason for those conditions.
 fn decide(view: &View<'_>, judgement: &Judgement, why_silent: &str, mobility: &dyn Fn(&Pod) -> Mobility) -> Plan {
-    let mut plan = Plan::default();
-    if let Some(delay) = judgement.recheck {
-        plan.wake(delay);
-    }
-
-    let liveness = &judgement.liveness;
+    let mut plan = judgement.recheck.map_or_default(Plan::wait);
+    let mut liveness = &judgement.liveness;
     if let NodeLiveness::Lost(_) = liveness
         && let Some(conditions) = unknown_conditions(view, why_silent)
     {
-        lose(&mut plan, view, &conditions);
+        plan.request(lose(view, &conditions));
         // Operators react to the Node's change, and should find its pods unready by then.
-        eviction::plan(&mut plan, view, liveness, mobility);
-    } else if let Some(changes) = node_changes(view, liveness) {
-        plan.request(Action::update(view.node, changes));
-    } else {
-        eviction::plan(&mut plan, view, liveness, mobility);
+        plan.branch(eviction::plan(view, liveness, mobility));
+        if !view.is_status_refused {
+            return plan;
+        }
+
+        // What needs no verdict does not wait until the Node can show one.
+        liveness = &NodeLiveness::Suspected;
     }
+
+    if let Some(changes) = node_changes(view, liveness) {
+        plan.independent(Action::update(view.node, changes));
+    }
+    plan.independent(eviction::plan(view, liveness, mobility));
     plan
 }
 
@@ -154,13 +159,15 @@ fn unknown_conditions(view: &View<'_>, reason: &str) -> Option<Vec<NodeCondition
     (conditions != before).then_some(conditions)
 }
 
-fn lose(plan: &mut Plan, view: &View<'_>, conditions: &[NodeCondition]) {
-    plan.request(Action::update_status(view.node, json!({"status": {"conditions": to_json(&conditions)}})));
+fn lose(view: &View<'_>, conditions: &[NodeCondition]) -> PlannedRequest {
     let name = meta::name(view.node);
     let mut about = meta::reference(view.node);
     // Events of nodes are looked up by name in place of the uid, as the agent writes them.
     about.uid = Some(name.to_owned());
-    plan.events.push(normal(&about, "NodeNotReady", format!("Node {name} status is now: NodeNotReady")));
+    let event = normal(&about, "NodeNotReady", format!("Node {name} status is now: NodeNotReady"));
+
+    let patch = json!({"status": {"conditions": to_json(&conditions)}});
+    PlannedRequest::from(Action::update_status(view.node, patch)).say(event)
 }
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
@@ -189,6 +196,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
         taint_age: &taint_age,
         eviction_after: context.caches.options().eviction_after,
         gives_up_named: context.env.has(InjectedBug::GiveUpNamedPods),
+        is_status_refused: context.last_failures.of(Verb::UpdateStatus, &NODES).is_some(),
         now: context.now,
     };
     let why_silent = if missed_the_start(context, &entry, &node) { disruption::NOT_BACK } else { STOPPED };
@@ -209,7 +217,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
             has_healthy_node: &|| has_healthy_node(context),
             now: context.now,
         };
-        fence::plan(&mut plan, &view);
+        plan.independent(fence::plan(&view));
     }
     Some(plan)
 }
@@ -235,6 +243,7 @@ fn view_of<'a>(context: &Context<'_>, nodes: &'a [disruption::Observed]) -> disr
         nodes,
         watching_for: context.elapsed_since(context.watching_since),
         grace: context.caches.options().node_grace,
+        passed_over: context.last_failures.of(Verb::Update, &NODES).map_or(0, |_| context.seed),
         now: context.now,
     }
 }

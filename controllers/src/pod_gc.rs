@@ -1,7 +1,7 @@
 //! Pod GC: removes the pods of deleted nodes and the Terminating pods of out-of-service nodes. No agent will finish their deletion.
 //!
-//! The store confirms that the node is gone, because the cache may not show a new node yet. It also takes the condition
-//! DisruptionTarget from a pod whose eviction by a taint did not go through.
+//! The store confirms that the node is gone, because the cache may not show a new node yet. It also ends the Terminating pods that never
+//! got a node, and resets the condition DisruptionTarget of a pod whose eviction did not go through.
 
 use std::time::Duration;
 
@@ -14,9 +14,8 @@ use crate::framework::caches::{Cached, Digest, decode, mentions};
 use crate::framework::plan::{Action, Plan};
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch};
 use crate::node_health;
-use crate::pod_digest::condition;
 use crate::shared::forced_deletion::{
-    self, BY_TAINT, DISRUPTION_TARGET, Evidence, delete_gracefully, delete_now, disrupted, fence_wait,
+    self, DISRUPTION_TARGET, Evidence, delete_gracefully, delete_now, disrupted, disruption, fence_wait, mark,
 };
 use crate::shared::pod_control::views;
 use crate::shared::wall_clock;
@@ -25,6 +24,8 @@ pub mod terminated;
 
 const REASON: &str = "DeletionByPodGC";
 const NODE_GONE: &str = "PodGC: node no longer exists";
+/// An agent gives a pod this reason while it stops it, which may take any time.
+const BY_AGENT: &str = "TerminationByKubelet";
 /// A pod that is marked for eviction, and unchanged for this long, is not going to be deleted.
 const STALE_AFTER: Duration = Duration::from_secs(120);
 /// A new pod may name a Node that is about to register. This also paces a controller whose template names one that is gone.
@@ -46,46 +47,41 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let entries = [entry];
     let pod = *views(&entries).first()?;
     let node = context.caches.named(&NODES, &*pod.digest.node);
+    if let Some(evidence) = Evidence::of_unscheduled(pod.digest) {
+        return Some(remove(&decode(&entries[0])?, &evidence));
+    }
     if pod.digest.deletion.is_some()
         && let Some(evidence) = node.as_ref().and_then(|node| Evidence::of_taint(&decode(node)?))
     {
         return Some(remove(&decode(&entries[0])?, &evidence));
     }
-    if node.is_none()
-        && !pod.digest.node.is_empty()
-        && !pod.digest.is_finished()
+    if node.is_some() || pod.digest.node.is_empty() {
+        return unmark(context, &entries[0]);
+    }
+
+    if !pod.digest.is_finished()
         && let Some(orphan) = decode::<Pod>(&entries[0])
     {
         return Some(collect_orphan(context, &orphan, &entries[0], &pod.digest.node));
     }
-    if node.is_some() && pod.digest.deletion.is_none() && mentions(&entries[0], BY_TAINT) {
-        return unmark(context, &entries[0]);
-    }
-
-    if node.is_some() {
-        return None;
-    }
-
-    let deletion = terminated::delete(&pod, "it has no node");
-    if pod.digest.node.is_empty() {
-        // Never started: nothing has to stop.
-        return pod.digest.deletion.map(|_| Plan::of([deletion]));
-    }
     let mut plan = Plan::of([Action::confirm_absent(NODES, Key::new("", &*pod.digest.node), None)]);
-    plan.request(deletion);
+    plan.request(terminated::delete(&pod, "it has no node"));
     Some(plan)
 }
 
+/// Whether the pod goes on running although it may have been marked for a disruption.
+fn may_have_stale_mark(entry: &Cached) -> bool {
+    entry.projection.pod().is_some_and(|digest| digest.is_active()) && mentions(entry, DISRUPTION_TARGET)
+}
+
 fn unmark(context: &Context<'_>, entry: &Cached) -> Option<Plan> {
-    let pod: Pod = decode(entry)?;
-    let mut conditions = pod.status.as_ref()?.conditions.clone()?;
-    conditions.remove(conditions.iter().position(|condition| condition.reason.as_deref() == Some(BY_TAINT))?);
-    let mut plan = Plan::default();
-    match STALE_AFTER.saturating_sub(context.elapsed_since(entry.received)) {
-        Duration::ZERO => plan.request(forced_deletion::patch_status(&pod, &json!({"conditions": conditions}))),
-        left => plan.wake(left),
-    }
-    Some(plan)
+    let pod: Pod = may_have_stale_mark(entry).then(|| decode(entry))??;
+    disruption(&pod).filter(|target| target.reason.as_deref() != Some(BY_AGENT))?;
+
+    Some(match STALE_AFTER.saturating_sub(context.elapsed_since(entry.received)) {
+        Duration::ZERO => forced_deletion::unmark(&pod, context.now).into(),
+        left => Plan::wait(left),
+    })
 }
 
 fn remove(pod: &Pod, evidence: &Evidence) -> Plan {
@@ -136,11 +132,10 @@ fn remove_orphan(context: &Context<'_>, pod: &Pod, node: &str) -> Plan {
 /// and its volumes.
 fn await_stop(context: &Context<'_>, pod: &Pod, entry: &Cached, node: &str, wait: Duration) -> Plan {
     let mut plan = Plan::default();
-    let target = pod.status.as_ref().and_then(|status| condition(status, DISRUPTION_TARGET));
-    let is_marked = target.is_some_and(|target| target.reason.as_deref() == Some(REASON));
-    if !is_marked || pod.metadata.deletion_timestamp.is_none() {
+    let marking = mark(pod, REASON, NODE_GONE, context.now);
+    if marking.is_some() || pod.metadata.deletion_timestamp.is_none() {
         plan.request(Action::confirm_absent(NODES, Key::new("", node), None));
-        plan.request(forced_deletion::patch_status(pod, &disrupted(pod, REASON, NODE_GONE, context.now)));
+        plan.together(marking);
         plan.request(delete_gracefully(pod, "its Node has been deleted"));
         return plan;
     }
@@ -168,7 +163,7 @@ fn scheduled(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
         let node = occurrence.caches.named(&NODES, &*digest.node);
         node.is_none_or(|node| is_terminating && is_out_of_service(&node))
     };
-    if is_garbage || (!is_terminating && occurrence.after.is_some_and(|pod| mentions(pod, BY_TAINT))) {
+    if is_garbage || occurrence.after.is_some_and(may_have_stale_mark) {
         wake.key(PODS, occurrence.key.clone());
     }
 }
@@ -186,7 +181,7 @@ mod tests {
     use expect_test::expect;
 
     use super::{CONTROLLER, NODES};
-    use crate::testing::{caches, check, check_after, plan_for};
+    use crate::testing::{caches, check, check_after, plan_after, plan_for};
 
     const POD: &str = "{apiVersion: v1, kind: Pod, metadata: {name: p, namespace: a, uid: u1}, spec: {nodeName: gone}}";
 
@@ -233,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mark_of_an_eviction_that_did_not_happen_is_removed() {
+    fn the_mark_of_an_eviction_that_did_not_happen_is_reset() {
         let mark = "status: {conditions: [{type: DisruptionTarget, status: 'True', reason: DeletionByTaintManager}]}";
         let pod = POD.replace("spec:", &format!("{mark}, spec:"));
         let given = format!("{pod}\n---\n{{apiVersion: v1, kind: Node, metadata: {{name: gone}}}}");
@@ -245,9 +240,19 @@ mod tests {
             "pods a/p",
             &given,
             expect![[r#"
-            patch pods/status a/p {"metadata":{"resourceVersion":"10"},"status":{"conditions":[]}}
+            patch pods/status a/p {"metadata":{"resourceVersion":"10"},"status":{"conditions":[{"lastTransitionTime":"2026-01-01T00:10:00Z","status":"False","type":"DisruptionTarget"}]}}
         "#]],
         );
+
+        for (from, to, is_reset) in [
+            ("DeletionByTaintManager", "DeletionByDeviceTaintManager", true),
+            ("DeletionByTaintManager", "TerminationByKubelet", false),
+            ("'True'", "'False'", false),
+            ("status: {", "status: {phase: Failed, ", false),
+        ] {
+            let plan = plan_after(120, &caches(&given.replace(from, to)), &CONTROLLER, "pods a/p");
+            assert_eq!(!plan.steps.is_empty(), is_reset, "{to}");
+        }
     }
 
     const TERMINATING: &str = ", deletionTimestamp: '2026-01-01T01:00:00Z'";
@@ -309,13 +314,21 @@ mod tests {
     }
 
     #[test]
-    fn an_unscheduled_pod_on_its_way_out_is_removed_at_once() {
-        let pod = "{apiVersion: v1, kind: Pod, metadata: {name: p, namespace: a, uid: u1, deletionTimestamp: '2026-01-01T00:00:00Z'}}";
+    fn a_marked_pod_whose_deletion_is_refused_is_not_marked_again() {
+        let marked = pod("", "conditions: [{type: DisruptionTarget, status: 'True', reason: DeletionByPodGC}]");
+        let plan = plan_for(&caches(&marked), &CONTROLLER, "pods a/p");
+        assert_eq!(plan.despite("delete pods"), "confirm nodes n1  is gone\n");
+    }
+
+    #[test]
+    fn an_unscheduled_pod_on_its_way_out_fails_and_is_removed_at_once() {
+        let pod = "{apiVersion: v1, kind: Pod, metadata: {name: p, namespace: a, uid: u1, generation: 2, deletionTimestamp: '2026-01-01T00:00:00Z'}}";
         check(
             &CONTROLLER,
             "pods a/p",
             pod,
             expect![[r#"
+            patch pods/status a/p {"metadata":{"resourceVersion":"10"},"status":{"observedGeneration":2,"phase":"Failed"}}
             delete pods a/p grace=0s
         "#]],
         );

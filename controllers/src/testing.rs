@@ -75,6 +75,20 @@ pub(crate) fn plan_after(seconds: u64, caches: &Caches, controller: &Controller,
     reconcile(seconds, controller, item, caches, Failures::default())
 }
 
+/// The same, when a webhook has denied such a write of the last plan.
+pub(crate) fn plan_refused(
+    seconds: u64,
+    caches: &Caches,
+    controller: &Controller,
+    item: &str,
+    write: (Verb, Resource),
+) -> Plan {
+    let message = "admission webhook \"guard\" denied the request".to_owned();
+    let mut failures = Failures::default();
+    failures.add(Some(write), Failure { reason: String::new(), message });
+    reconcile(seconds, controller, item, caches, failures)
+}
+
 /// The same, for a leader that has been watching since then.
 pub(crate) fn plan_since(caches: &Caches, controller: &Controller, item: &str, since: Instant) -> Plan {
     reconcile_between((since, Instant::now()), controller, item, caches, Failures::default())
@@ -182,6 +196,8 @@ fn table() -> Vec<(Resource, &'static str)> {
         (known::VOLUME_BACKUP_POLICIES, "VolumeBackupPolicy"),
         (known::VOLUME_BACKUPS, "VolumeBackup"),
         (known::VOLUME_RESTORES, "VolumeRestore"),
+        (known::VOLUME_SNAPSHOTS, "VolumeSnapshot"),
+        (known::VOLUME_SNAPSHOT_CLASSES, "VolumeSnapshotClass"),
         (known::BACKUP_REHEARSALS, "BackupRehearsal"),
         (known::CSI_STORAGE_CAPACITIES, "CSIStorageCapacity"),
         (known::STORAGE_CLASSES, "StorageClass"),

@@ -57,6 +57,8 @@ pub(super) struct View<'a> {
     pub(super) watching_for: Duration,
     /// A node that is silent for this long is unreachable.
     pub(super) grace: Duration,
+    /// How many of a zone's waiting nodes lose their turn. It is random after a refusal, so that one node does not hold up the rest.
+    pub(super) passed_over: u64,
     pub(super) now: Timestamp,
 }
 
@@ -82,14 +84,16 @@ pub(super) fn reconcile(view: &View<'_>) -> Plan {
     let mut requests = Vec::new();
     for nodes in zones.values() {
         let waiting = nodes.iter().filter_map(|one| Some((awaits_eviction(&one.node)?, &one.node)));
-        let (booting, waiting): (Vec<_>, Vec<_>) =
+        let (booting, mut waiting): (Vec<_>, Vec<_>) =
             waiting.partition(|(_, node)| first_back.is_some_and(|first| view.may_be_booting(node, first)));
         if !booting.is_empty() {
             plan.wake(view.grace / 2);
         }
-        let Some((taint, node)) = waiting.into_iter().min_by_key(|(taint, _)| taint.time_added.as_ref()) else {
-            continue;
-        };
+
+        waiting.sort_by_key(|&(taint, _)| taint.time_added.as_ref());
+        let passed_over = usize::try_from(view.passed_over).unwrap_or_default();
+        let Some(turn) = passed_over.checked_rem(waiting.len()) else { continue };
+        let (taint, node) = waiting[turn];
         match view.interval(nodes).filter(|_| may_evict).map(|interval| view.time_left(nodes, interval)) {
             Some(Duration::ZERO) => requests.push(set_taints(node, &taints::with_eviction(node, &taint.key, view.now))),
             Some(left) => plan.wake(left),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use client::matching::tolerates;
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::{Pod, PodCondition, Taint, Toleration};
+use k8s_openapi::api::core::v1::{Pod, Taint, Toleration};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::json;
 
@@ -12,15 +12,16 @@ use super::View;
 use super::liveness::NodeLiveness;
 use super::mobility::{Mobility, has_identity};
 use crate::framework::plan::merge_diff::json as to_json;
-use crate::framework::plan::{Plan, PlannedRequest, normal, warning};
+use crate::framework::plan::{Action, Plan, PlannedRequest, normal, warning};
 use crate::meta;
-use crate::node_health::{NOT_READY, is_evicting, no_execute, readiness};
+use crate::node_health::{NOT_READY, is_evicting, no_execute, of_readiness, readiness};
 use crate::pod_digest::PodDigest;
-use crate::shared::forced_deletion::{
-    BY_TAINT, DISRUPTION_TARGET, Evidence, delete_gracefully, delete_now, disrupted, patch_status,
-};
+use crate::shared::forced_deletion::{Evidence, delete_gracefully, delete_now, mark, patch_status};
 use crate::shared::pod_control::placed_at;
 
+/// The reason and the message of an evicted pod's condition DisruptionTarget.
+const BY_TAINT: &str = "DeletionByTaintManager";
+const MARK_MESSAGE: &str = "Taint manager: deleting due to NoExecute taint";
 /// How long pods tolerate an unhealthy node by default, here and in Kubernetes.
 const DEFAULT_TOLERATION: SignedDuration = SignedDuration::from_secs(30);
 const KUBERNETES_TOLERATION: SignedDuration = SignedDuration::from_secs(300);
@@ -29,69 +30,50 @@ const TIED_RECHECK: Duration = Duration::from_secs(60);
 /// `tolerationSeconds` can be longer than any timer.
 const WAKE_MAX: Duration = Duration::from_hours(24);
 
-/// A pod gets its condition before it is deleted, so that a Job can tell an eviction from a failure. One that has the condition
-/// is deleted in the first step: a pod whose status cannot be written does not hold up the others.
-pub(super) fn plan(plan: &mut Plan, view: &View<'_>, liveness: &NodeLiveness, mobility: &dyn Fn(&Pod) -> Mobility) {
-    let (mut first, mut second) = (Vec::new(), Vec::new());
-    for pod in view.pods {
-        let digest = PodDigest::new(pod);
-        if digest.is_finished() && digest.deletion.is_none() {
-            continue;
-        }
-        let unready = not_ready(view, liveness, pod, &digest);
-        let mut status = None;
-        let due = if digest.deletion.is_some() { Due::Never } else { due(view, liveness, pod, mobility) };
-        match due {
-            _ if view.gives_up_named && has_identity(pod) && readiness(view.node) == "Unknown" => {
-                first.push(delete_now(pod, &Evidence::injected_bug()).into());
-            }
-            Due::Eviction if is_marked(pod) => first.push(evict(pod)),
-            Due::Eviction => {
-                let message = "Taint manager: deleting due to NoExecute taint";
-                status = Some(disrupted(unready.as_ref().unwrap_or(pod), BY_TAINT, message, view.now));
-                second.push(evict(pod));
-            }
-            Due::In(left) => plan.wake(left),
-            Due::Never => {}
-        }
-        let only_unready = |pod: &Pod| json!({"conditions": to_json(&conditions(pod).collect::<Vec<_>>())});
-        if let Some(status) = status.or_else(|| unready.as_ref().map(only_unready)) {
-            let request = PlannedRequest::from(patch_status(pod, &status));
-            let about = meta::reference(pod);
-            let request = if unready.is_some() {
-                request.say(warning(&about, "NodeNotReady", "Node is not ready"))
-            } else {
-                request
-            };
-            first.push(request);
-        }
+/// No pod's writes depend on another's.
+pub(super) fn plan(view: &View<'_>, liveness: &NodeLiveness, mobility: &dyn Fn(&Pod) -> Mobility) -> Plan {
+    Plan::of(view.pods.iter().map(|pod| plan_pod(view, liveness, pod, mobility)))
+}
+
+fn plan_pod(view: &View<'_>, liveness: &NodeLiveness, pod: &Pod, mobility: &dyn Fn(&Pod) -> Mobility) -> Plan {
+    let digest = PodDigest::new(pod);
+    if view.gives_up_named && has_identity(pod) && readiness(view.node) == "Unknown" {
+        return delete_now(pod, &Evidence::injected_bug()).into();
     }
-    plan.together(first);
-    plan.together(second);
-}
 
-fn conditions(pod: &Pod) -> impl Iterator<Item = &PodCondition> {
-    pod.status.iter().flat_map(|status| status.conditions.iter().flatten())
-}
-
-fn is_marked(pod: &Pod) -> bool {
-    conditions(pod).any(|it| it.type_ == DISRUPTION_TARGET && it.reason.as_deref() == Some(BY_TAINT))
-}
-
-fn evict(pod: &Pod) -> PlannedRequest {
     let about = meta::reference(pod);
-    let message = format!("Marking for deletion Pod {}", meta::key(&pod.metadata));
-    PlannedRequest::from(delete_gracefully(pod, "its node has a NoExecute taint")).say(normal(
-        &about,
-        "TaintManagerEviction",
-        message,
-    ))
+    let unready = not_ready(view, liveness, pod, &digest);
+    let announce = |action: Action| PlannedRequest {
+        on_success: unready.is_some().then(|| warning(&about, "NodeNotReady", "Node is not ready")),
+        ..action.into()
+    };
+
+    let due = due(view, liveness, pod, &digest, mobility);
+    let mut plan = Plan::default();
+    if let Due::Eviction = due
+        && let Some(marking) = mark(unready.as_ref().unwrap_or(pod), BY_TAINT, MARK_MESSAGE, view.now)
+    {
+        plan.request(announce(marking));
+    } else if let Some(status) = unready.as_ref().and_then(|pod| pod.status.as_ref()) {
+        plan.branch(announce(patch_status(pod, &json!({"conditions": to_json(&status.conditions)}))));
+    }
+
+    match due {
+        Due::Eviction => {
+            let message = format!("Marking for deletion Pod {}", meta::key(&pod.metadata));
+            let deletion = PlannedRequest::from(delete_gracefully(pod, "its node has a NoExecute taint"));
+            plan.request(deletion.say(normal(&about, "TaintManagerEviction", message)));
+        }
+        Due::In(left) => plan.wake(left),
+        Due::Never => {}
+    }
+    plan
 }
 
 /// The pod as not ready, if it still counts as ready on a node that is not.
 fn not_ready(view: &View<'_>, liveness: &NodeLiveness, pod: &Pod, digest: &PodDigest) -> Option<Pod> {
     let is_node_ready = readiness(view.node) == "True" && !matches!(liveness, NodeLiveness::Lost(_));
-    if is_node_ready || digest.ready_since.is_none() {
+    if is_node_ready || digest.ready_since.is_none() || digest.is_finished() {
         return None;
     }
     let mut pod = pod.clone();
@@ -109,11 +91,26 @@ enum Due {
 }
 
 /// When the first of the node's NoExecute taints drives the pod away.
-fn due(view: &View<'_>, liveness: &NodeLiveness, pod: &Pod, mobility: &dyn Fn(&Pod) -> Mobility) -> Due {
+fn due(
+    view: &View<'_>,
+    liveness: &NodeLiveness,
+    pod: &Pod,
+    digest: &PodDigest,
+    mobility: &dyn Fn(&Pod) -> Mobility,
+) -> Due {
+    if digest.deletion.is_some() {
+        return Due::Never;
+    }
+
     let wait = |taint: &Taint| {
         let stay = toleration(view, pod, taint)?;
         if !is_evicting(taint) {
             return Some(time_left(view, pod, taint, stay));
+        }
+
+        // A finished pod has nothing to move. A taint that the conditions no longer justify is about to be removed.
+        if digest.is_finished() || of_readiness(view.node) != Some(taint.key.as_str()) {
+            return None;
         }
 
         // The agent itself reports that it is not ready. A previous leader's taint for silence counts only with a new verdict.

@@ -37,33 +37,40 @@ pub(super) struct View<'a> {
     pub(super) now: Timestamp,
 }
 
-pub(super) fn plan(plan: &mut Plan, view: &View<'_>) {
+/// Every write needs the confirmation of the Lease, but none needs another pod's.
+pub(super) fn plan(view: &View<'_>) -> Plan {
+    let mut plan = Plan::default();
     let wait = enforced_after(view.lease);
     for pod in view.pods.iter().filter(|pod| wants_fence(pod) && (wait.is_none() || !is_fenced(pod))) {
         plan.warn(&meta::reference(pod), "FenceNotArmed", NOT_ARMED);
     }
+
     let fenced = view.pods.iter().filter(|pod| is_fenced(pod) && !forced_deletion::is_removed(pod));
     let (marked, mut others): (Vec<&Pod>, Vec<&Pod>) =
         fenced.partition(|pod| pod.metadata.deletion_timestamp.is_some());
     others.retain(|pod| !PodDigest::new(pod).is_finished() && !stays(pod));
-    let Some(wait) = wait.filter(|_| !(marked.is_empty() && others.is_empty())) else { return };
-    let Some(evidence) = Evidence::of_fence(plan, view.lease_age, wait) else { return };
-    if !marked.is_empty() {
-        plan.request(confirm(view.lease));
-        let fail = |pod: &&Pod| forced_deletion::fail(pod, disrupted(pod, "DeletionByFence", MESSAGE, view.now));
-        plan.together(marked.iter().filter_map(fail));
-        let say = |pod: &Pod| normal(&meta::reference(pod), "Fenced", MESSAGE);
-        plan.together(marked.iter().map(|pod| PlannedRequest::from(delete_now(pod, &evidence)).say(say(pod))));
-    }
-    if others.is_empty() {
-        return;
-    }
-    if (view.has_healthy_node)() {
-        plan.request(confirm(view.lease));
-        plan.together(others.iter().map(|pod| delete_gracefully(pod, "its fence has expired")));
+    let Some(wait) = wait.filter(|_| !(marked.is_empty() && others.is_empty())) else { return plan };
+    let Some(evidence) = Evidence::of_fence(&mut plan, view.lease_age, wait) else { return plan };
+
+    let mut parts = Vec::from_iter(marked.iter().map(|pod| remove(pod, &evidence, view.now)));
+    if others.is_empty() || (view.has_healthy_node)() {
+        parts.extend(others.iter().map(|pod| Plan::from(delete_gracefully(pod, "its fence has expired"))));
     } else {
         plan.wake(RECHECK);
     }
+
+    if !parts.is_empty() {
+        plan.request(confirm(view.lease));
+        plan.together(parts);
+    }
+    plan
+}
+
+fn remove(pod: &Pod, evidence: &Evidence, now: Timestamp) -> Plan {
+    let mut plan = Plan::of(forced_deletion::fail(pod, disrupted(pod, "DeletionByFence", MESSAGE, now)));
+    let event = normal(&meta::reference(pod), "Fenced", MESSAGE);
+    plan.request(PlannedRequest::from(delete_now(pod, evidence)).say(event));
+    plan
 }
 
 /// Whether the pod can be running only with an armed fence. The agent writes the condition before the pod's first status and

@@ -5,8 +5,9 @@ use expect_test::expect;
 use serde_json::json;
 use tokio::time::{Instant, advance};
 
-use super::{CONTROLLER, LEASES};
-use crate::testing::{NOW, caches, check, check_after, plan_for, plan_since, see};
+use super::{CONTROLLER, LEASES, NODES, Verb};
+use crate::framework::caches::Renewals;
+use crate::testing::{NOW, caches, check, check_after, plan_for, plan_refused, plan_since, see};
 
 const LEASE: &str = "
 ---
@@ -71,7 +72,7 @@ fn a_silent_node_becomes_unknown_then_tainted() {
         &node("True", ""),
         expect![[r#"
         patch nodes/status n1 {"metadata":{"resourceVersion":"10"},"status":{"conditions":[{"lastTransitionTime":"2026-01-01T00:10:00Z","message":"Kubelet stopped posting node status.","reason":"NodeStatusUnknown","status":"Unknown","type":"Ready"},{"lastTransitionTime":"2026-01-01T00:10:00Z","message":"Kubelet stopped posting node status.","reason":"NodeStatusUnknown","status":"Unknown","type":"MemoryPressure"},{"lastTransitionTime":"2026-01-01T00:10:00Z","message":"Kubelet stopped posting node status.","reason":"NodeStatusUnknown","status":"Unknown","type":"DiskPressure"},{"lastTransitionTime":"2026-01-01T00:10:00Z","message":"Kubelet stopped posting node status.","reason":"NodeStatusUnknown","status":"Unknown","type":"PIDPressure"}]}}
-        say Normal NodeNotReady on n1: Node n1 status is now: NodeNotReady
+          say Normal NodeNotReady on n1: Node n1 status is now: NodeNotReady
     "#]],
     );
     check_after(
@@ -131,9 +132,9 @@ fn pods_of_an_unobserved_node_leave_when_they_tolerate_it_no_longer() {
         &lost("00:05:00"),
         expect![[r#"
             patch pods/status a/default {"metadata":{"resourceVersion":"10"},"status":{"conditions":[{"status":"False","type":"Ready"},{"lastTransitionTime":"2026-01-01T00:10:00Z","message":"Taint manager: deleting due to NoExecute taint","reason":"DeletionByTaintManager","status":"True","type":"DisruptionTarget"}]}}
-            patch pods/status a/impatient {"metadata":{"resourceVersion":"10"},"status":{"conditions":[{"status":"False","type":"Ready"},{"lastTransitionTime":"2026-01-01T00:10:00Z","message":"Taint manager: deleting due to NoExecute taint","reason":"DeletionByTaintManager","status":"True","type":"DisruptionTarget"}]}}
             delete pods a/default
               say Normal TaintManagerEviction on default: Marking for deletion Pod a/default
+            patch pods/status a/impatient {"metadata":{"resourceVersion":"10"},"status":{"conditions":[{"status":"False","type":"Ready"},{"lastTransitionTime":"2026-01-01T00:10:00Z","message":"Taint manager: deleting due to NoExecute taint","reason":"DeletionByTaintManager","status":"True","type":"DisruptionTarget"}]}}
             delete pods a/impatient
               say Normal TaintManagerEviction on impatient: Marking for deletion Pod a/impatient
             wake after 300s
@@ -242,7 +243,7 @@ async fn a_node_whose_lease_is_deleted_or_emptied_gets_one_grace_period() {
         }
         assert_eq!(plan_since(&caches, &CONTROLLER, "nodes n1", start).to_string(), "wake after 10s\n");
         advance(Duration::from_secs(10)).await;
-        assert_eq!(plan_since(&caches, &CONTROLLER, "nodes n1", start).events[0].reason, "NodeNotReady");
+        assert!(plan_since(&caches, &CONTROLLER, "nodes n1", start).to_string().contains("say Normal NodeNotReady"));
     }
 }
 
@@ -259,7 +260,7 @@ async fn a_node_that_reports_again_without_renewing_its_lease_gets_one_grace_per
     advance(Duration::from_secs(10)).await;
     // Anybody may have made this change.
     see(&caches, ready("12"));
-    assert_eq!(plan_since(&caches, &CONTROLLER, "nodes n1", start).events[0].reason, "NodeNotReady");
+    assert!(plan_since(&caches, &CONTROLLER, "nodes n1", start).to_string().contains("say Normal NodeNotReady"));
 }
 
 #[test]
@@ -333,4 +334,65 @@ async fn a_pod_that_comes_to_a_tainted_node_gets_the_whole_time_of_its_first_tol
     let caches = caches(&(node("True", "{key: maintenance, effect: NoExecute}") + &pods));
     advance(Duration::from_hours(2)).await;
     assert_eq!(evicted(&plan_for(&caches, &CONTROLLER, "nodes n1")), ["overdue"]);
+}
+
+const MAINTENANCE: &str = "{key: maintenance, effect: NoExecute}";
+
+#[test]
+fn a_pod_whose_status_is_refused_stays_and_holds_up_no_other() {
+    let given = node("True", MAINTENANCE) + &pod("refused", "", "") + &pod("other", "", "");
+    let done = plan_for(&caches(&given), &CONTROLLER, "nodes n1").despite("pods/status a/refused");
+    assert!(done.contains("delete pods a/other") && !done.contains("a/refused"), "{done}");
+}
+
+#[test]
+fn pods_are_evicted_although_the_nodes_own_taints_are_refused() {
+    let given = node("False", MAINTENANCE) + &pod("p", "", "");
+    let done = plan_for(&caches(&given), &CONTROLLER, "nodes n1").despite("patch nodes n1");
+    assert!(done.contains("delete pods a/p"), "{done}");
+}
+
+#[test]
+fn a_taint_that_is_about_to_be_removed_evicts_nothing() {
+    let taints = unreachable("00:00:00").replace("unreachable", "not-ready");
+    let owner = ", ownerReferences: [{apiVersion: batch/v1, kind: Job, name: j, uid: j, controller: true}]";
+    for (ready, count) in [("False", 1), ("True", 0)] {
+        let given = node(ready, &taints) + &pod("p", owner, "");
+        assert_eq!(evicted(&plan_for(&caches(&given), &CONTROLLER, "nodes n1")).len(), count, "{ready}");
+    }
+}
+
+#[test]
+fn a_lost_node_whose_status_is_refused_is_treated_as_suspected() {
+    let guest = pod("guest", "", "");
+    let ready = pod("ready", "", ", tolerations: [{operator: Exists}]").replace("status: 'False'", "status: 'True'");
+    let caches = caches(&(node("True", MAINTENANCE) + &guest + &ready));
+
+    let plan = plan_refused(10, &caches, &CONTROLLER, "nodes n1", (Verb::UpdateStatus, NODES));
+    let done = plan.despite("nodes/status");
+    assert!(done.contains("node.kubernetes.io/unreachable") && done.contains("delete pods a/guest"), "{done}");
+    assert!(!done.contains("a/ready") && plan.events.is_empty(), "{plan}");
+}
+
+#[test]
+fn a_node_whose_taint_is_refused_does_not_hold_up_its_zone() {
+    let waiting = node("False", "{key: node.kubernetes.io/not-ready, effect: NoSchedule}");
+    let healthy = node("True", "").replace("n1", "n3");
+    let mut caches = caches(&[waiting.clone(), waiting.replace("n1", "n2"), healthy].join("\n---\n"));
+    let renewals = Renewals::new(|_, stored| stored + Duration::from_secs(10));
+    crate::testing::configure(&mut caches, |options| options.renewals = Some(renewals));
+
+    let first = crate::testing::plan_after(10, &caches, &CONTROLLER, "nodes ").to_string();
+    let second = plan_refused(10, &caches, &CONTROLLER, "nodes ", (Verb::Update, NODES)).to_string();
+    assert!(first.starts_with("patch nodes n1") && second.starts_with("patch nodes n2"), "{first}{second}");
+}
+
+#[test]
+fn a_finished_pod_goes_for_an_administrators_taint_but_not_for_a_lost_node() {
+    let owner = ", ownerReferences: [{apiVersion: batch/v1, kind: Job, name: j, uid: j, controller: true}]";
+    let finished = pod("p", owner, "").replace("Running", "Succeeded");
+    for (node, count) in [(node("True", MAINTENANCE), 1), (node("Unknown", &unreachable("00:00:00")), 0)] {
+        let plan = crate::testing::plan_after(10, &caches(&(node + &finished)), &CONTROLLER, "nodes n1");
+        assert_eq!(evicted(&plan).len(), count, "{plan}");
+    }
 }

@@ -12,7 +12,7 @@ use client::Key;
 
 use crate::framework::caches::resources::{NAMESPACES, PODS};
 use crate::framework::plan::{Deletion, Plan, PlannedRequest};
-use crate::framework::{Context, Controller, Occurrence, Waker, Watch};
+use crate::framework::{Context, Controller, Occurrence, Verb, Waker, Watch};
 use crate::pod_digest::Phase;
 use crate::shared::pod_control::{PodView, views};
 
@@ -61,12 +61,15 @@ fn collect(context: &Context<'_>) -> Plan {
     if surplus == 0 {
         return plan;
     }
-    if surplus > BURST {
+
+    // Pods whose deletion is refused could fill every burst, so the next pass takes all, and is not hurried.
+    let burst = if context.last_failures.of(Verb::Delete, &PODS).is_some() { surplus } else { surplus.min(BURST) };
+    if surplus > burst {
         plan.wake(Duration::ZERO);
     }
     pods.sort_by_cached_key(|pod| (!is_evicted(pod), pod.digest.created, Key::of(pod.object)));
     let reason = "it has ended, and is beyond --terminated-pod-gc-threshold";
-    plan.together(pods.iter().take(surplus.min(BURST)).map(|pod| delete(pod, reason)));
+    plan.together(pods.iter().take(burst).map(|pod| delete(pod, reason)));
     plan
 }
 
@@ -81,8 +84,8 @@ pub(super) fn delete(pod: &PodView<'_>, reason: &'static str) -> PlannedRequest 
 
 #[cfg(test)]
 mod tests {
-    use super::CONTROLLER;
-    use crate::testing::{caches, plan_for};
+    use super::{BURST, CONTROLLER, PAUSE_MIN, PODS, Verb};
+    use crate::testing::{caches, plan_for, plan_refused};
 
     fn plan(threshold: i32) -> String {
         let pods = [
@@ -111,5 +114,17 @@ mod tests {
     fn nothing_goes_up_to_the_threshold_or_without_one() {
         assert_eq!(plan(4), "wake after 2s\n");
         assert_eq!([plan(0), plan(-1)], ["nothing to do\n"; 2]);
+    }
+
+    #[test]
+    fn refused_deletions_neither_hold_up_the_rest_nor_are_repeated_at_once() {
+        let pod =
+            |index| format!("{{kind: Pod, metadata: {{name: p{index}, namespace: a}}, status: {{phase: Failed}}}}");
+        let mut caches = caches(&Vec::from_iter((0..BURST + 2).map(pod)).join("\n---\n"));
+        crate::testing::configure(&mut caches, |options| options.terminated_pod_gc_threshold = Some(1));
+        assert_eq!(plan_for(&caches, &CONTROLLER, "pods terminated").requests().count(), BURST);
+
+        let plan = plan_refused(0, &caches, &CONTROLLER, "pods terminated", (Verb::Delete, PODS));
+        assert_eq!((plan.requests().count(), plan.wake_after), (BURST + 1, Some(PAUSE_MIN)));
     }
 }

@@ -17,12 +17,10 @@ use crate::framework::caches::resources::NODES;
 use crate::framework::plan::merge_diff::json as to_json;
 use crate::framework::plan::{Action, Deletion, Plan};
 use crate::node_health::is_out_of_service;
-use crate::pod_digest::PodDigest;
+use crate::pod_digest::{PodDigest, condition};
 
 /// The condition that tells a Job and its users that a pod did not fail by itself.
 pub(crate) const DISRUPTION_TARGET: &str = "DisruptionTarget";
-/// Its reason on a pod that a NoExecute taint evicts.
-pub(crate) const BY_TAINT: &str = "DeletionByTaintManager";
 /// Added to a fence's timeout: the time to kill the pod, and for clocks that run at different rates.
 const FENCE_MARGIN: Duration = Duration::from_secs(5);
 
@@ -39,6 +37,11 @@ impl Evidence {
     pub(crate) fn of_deleted_node(plan: &mut Plan, node: &str) -> Self {
         plan.request(Action::confirm_absent(NODES, Key::new("", node), None));
         Self("its Node has been deleted")
+    }
+
+    /// The pod is Terminating and has no node. It cannot be bound any more, so it never starts.
+    pub(crate) fn of_unscheduled(digest: &PodDigest) -> Option<Self> {
+        (digest.node.is_empty() && digest.deletion.is_some()).then_some(Self("it has no node"))
     }
 
     /// The pod's fence has expired, `wait` after the last renewal. Otherwise the plan wakes when it will have.
@@ -100,21 +103,49 @@ pub(crate) fn delete_now(pod: &Pod, evidence: &Evidence) -> Deletion {
 /// Gives a pod that has not finished the phase Failed, for which whoever holds a finalizer on it waits. `status` is set with it.
 pub(crate) fn fail(pod: &Pod, mut status: Value) -> Option<Action> {
     PodStatus::edit(&mut status).phase().set("Failed");
+    if let Some(generation) = pod.metadata.generation {
+        PodStatus::edit(&mut status).observed_generation().set(generation);
+    }
     (!PodDigest::new(pod).is_finished()).then(|| patch_status(pod, &status))
+}
+
+/// The pod's condition [`DISRUPTION_TARGET`], if it is true.
+pub(crate) fn disruption(pod: &Pod) -> Option<&PodCondition> {
+    condition(pod.status.as_ref()?, DISRUPTION_TARGET).filter(|target| target.status == "True")
+}
+
+/// Gives the pod the condition [`DISRUPTION_TARGET`], unless it has it for this reason. Its deletion needs that, so that a Job can
+/// tell a disruption from a failure.
+pub(crate) fn mark(pod: &Pod, reason: &str, message: &str, now: Timestamp) -> Option<Action> {
+    let is_marked = disruption(pod).is_some_and(|target| target.reason.as_deref() == Some(reason));
+    (!is_marked).then(|| patch_status(pod, &disrupted(pod, reason, message, now)))
+}
+
+/// Makes the pod's condition [`DISRUPTION_TARGET`] false.
+pub(crate) fn unmark(pod: &Pod, now: Timestamp) -> Action {
+    let target = PodCondition { status: "False".to_owned(), ..PodCondition::default() };
+    patch_status(pod, &with_target(pod, target, now))
 }
 
 /// A status that adds the condition [`DISRUPTION_TARGET`] to those of the pod.
 pub(crate) fn disrupted(pod: &Pod, reason: &str, message: &str, now: Timestamp) -> Value {
+    let target = PodCondition {
+        status: "True".to_owned(),
+        reason: Some(reason.to_owned()),
+        message: Some(message.to_owned()),
+        ..PodCondition::default()
+    };
+    with_target(pod, target, now)
+}
+
+fn with_target(pod: &Pod, target: PodCondition, now: Timestamp) -> Value {
     let mut conditions = pod.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
     conditions.retain(|condition| condition.type_ != DISRUPTION_TARGET);
     conditions.push(PodCondition {
         type_: DISRUPTION_TARGET.to_owned(),
-        status: "True".to_owned(),
-        reason: Some(reason.to_owned()),
-        message: Some(message.to_owned()),
         last_transition_time: Some(Time(now)),
         observed_generation: pod.metadata.generation,
-        ..PodCondition::default()
+        ..target
     });
     json!({"conditions": to_json(&conditions)})
 }

@@ -49,7 +49,7 @@ fn decide_after(watching_for: Duration, cluster: &str) -> String {
 fn decide_with(grace: Duration, watching_for: Duration, cluster: &str) -> String {
     let letters = cluster.split(' ').enumerate().flat_map(|(zone, nodes)| nodes.chars().map(move |node| (zone, node)));
     let nodes: Vec<_> = letters.enumerate().map(|(name, (zone, letter))| node(name, zone, letter)).collect();
-    let plan = reconcile(&View { nodes: &nodes, watching_for, grace, now: NOW.parse().unwrap() });
+    let plan = reconcile(&View { nodes: &nodes, watching_for, grace, passed_over: 0, now: NOW.parse().unwrap() });
     let requests = plan.requests().map(|request| {
         let Action::Patch { key, patch, .. } = &request.action else { panic!("{}", request.action) };
         assert!(patch.to_string().contains("NoSchedule"), "{patch}");

@@ -19,6 +19,8 @@ const NOTHING: [&str; 0] = [];
 /// A node that is lost with a StatefulSet's pod, beside a healthy one.
 struct Case {
     pod: Value,
+    /// More objects for the caches.
+    extra: Vec<Value>,
     lease: Value,
     other: Value,
     other_is_alive: bool,
@@ -40,6 +42,7 @@ impl Case {
                 "conditions": [{"type": "kontiki.io/FenceArmed", "status": "True"}]}});
         Self {
             pod,
+            extra: Vec::new(),
             lease: lease("lost"),
             other: node("other", "True"),
             other_is_alive: true,
@@ -62,7 +65,9 @@ impl Case {
 
     async fn reconcile(self) -> Plan {
         let mut caches = caches("");
-        for object in [node("lost", "Unknown"), self.other, lease("other"), self.lease, self.pod] {
+        for object in
+            [node("lost", "Unknown"), self.other, lease("other"), self.lease, self.pod].into_iter().chain(self.extra)
+        {
             see(&caches, object);
         }
         tokio::time::advance(Duration::from_secs(self.seconds)).await;
@@ -171,4 +176,23 @@ async fn the_fence_of_a_node_that_sends_heartbeats_counts_from_the_last_of_those
     let case = |heartbeat| Case { seconds: 600, watching: 600, heartbeat, ..Case::marked() };
     assert_eq!(case(Some(34)).plan().await, (Vec::new(), Some(Duration::from_secs(1))));
     assert_eq!(case(Some(35)).requests().await, REMOVE);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_removal_needs_the_lease_and_the_pods_own_status_and_nothing_else() {
+    let named = |case: Case, name: &str| case.with("/metadata", "name", json!(name)).pod;
+    let mut cordoned = node("lost", "Unknown");
+    cordoned["metadata"]["resourceVersion"] = json!("11");
+    cordoned["spec"]["unschedulable"] = json!(true);
+    let extra = vec![cordoned, named(Case::marked(), "db-1"), named(Case::new(), "db-2")];
+    let plan = Case { extra, ..Case::marked() }.reconcile().await;
+
+    let deleted = |refused: &str| {
+        let done = plan.despite(refused);
+        Vec::from_iter(done.lines().filter_map(|line| line.strip_prefix("delete pods a/"))).join(", ")
+    };
+    assert_eq!(deleted("patch nodes lost"), "db-0 grace=0s, db-1 grace=0s, db-2");
+    assert_eq!(deleted("pods/status a/db-0"), "db-1 grace=0s, db-2");
+    assert_eq!(deleted("delete pods a/db-0"), "db-1 grace=0s, db-2");
+    assert_eq!(deleted(CONFIRM), "");
 }
