@@ -127,11 +127,6 @@ impl NodePlan<'_> {
         })
     }
 
-    /// Whether a task that was wanted waits for its namespace's turn.
-    fn is_waiting(&self, task: &Task) -> bool {
-        !self.turns.has_place(&storage_tasks::key(LOCAL_OWNER, task))
-    }
-
     /// Writes the node's tasks, and what it must delete.
     fn instruct(&mut self, mut deletions: Deletions) {
         for task in self.tasks.values().chain(self.turns.waiting()) {

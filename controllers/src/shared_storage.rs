@@ -23,7 +23,7 @@ use crate::framework::caches::resources::{
 };
 use crate::framework::caches::storage_tasks::{owners, shared_handle};
 use crate::framework::caches::{Cached, mentions};
-use crate::framework::plan::{Plan, normal};
+use crate::framework::plan::{Plan, PlannedRequest, normal};
 use crate::framework::{Context, Controller, Occurrence, Waker, Watch};
 use crate::meta::fnv1a;
 use crate::shared::storage_objects::{
@@ -65,12 +65,15 @@ struct Work<'a> {
     allowed: Vec<NodeSelectorTerm>,
     /// The node that is to have a task, and that task.
     assigned: Option<(String, Task)>,
+    /// These do not depend on each other.
+    requests: Vec<PlannedRequest>,
     plan: Plan,
 }
 
 fn reconcile(context: &Context<'_>, handle: &str) -> Plan {
-    let (caches, mut work) =
-        (context.caches, Work { context, handle, allowed: Vec::new(), assigned: None, plan: Plan::default() });
+    let caches = context.caches;
+    let mut work =
+        Work { context, handle, allowed: Vec::new(), assigned: None, requests: Vec::new(), plan: Plan::default() };
     let name = CsiVolume { driver: DRIVER.to_owned(), handle: handle.to_owned() }.unique_name();
     let volumes = Vec::from_iter(caches.naming_csi_volume(&PERSISTENT_VOLUMES, &name).iter().map(json_of));
     if let Some(claim) = caches.claim_of_shared_handle(handle).filter(|_| volumes.is_empty()) {
@@ -84,12 +87,11 @@ fn reconcile(context: &Context<'_>, handle: &str) -> Plan {
             None => work.reclaim(volume, volumes.len() > 1),
         }
     }
-    let Work { assigned, mut plan, .. } = work;
+    let Work { assigned, mut requests, mut plan, .. } = work;
     let mut nodes = BTreeMap::from_iter(caches.nodes_with_task(handle).into_iter().map(|node| (node, BTreeMap::new())));
     nodes.extend(assigned.map(|(node, task)| (node, [(storage_tasks::key(handle, &task), task)].into())));
-    for (node, tasks) in &nodes {
-        storage_tasks::assign(caches, node, handle, tasks).into_iter().for_each(|request| plan.request(request));
-    }
+    requests.extend(nodes.iter().filter_map(|(node, tasks)| storage_tasks::assign(caches, node, handle, tasks)));
+    plan.together(requests);
     plan
 }
 
@@ -201,7 +203,7 @@ impl Work<'_> {
                     let affinity = json!({"required": {"nodeSelectorTerms": self.allowed}});
                     PersistentVolume::edit(&mut body).spec().node_affinity().set_json(affinity);
                 }
-                self.plan.request(create_volume(claim, body));
+                self.requests.push(create_volume(claim, body));
             }
         }
     }
@@ -223,7 +225,7 @@ impl Work<'_> {
             let message = format!("The volume has {}", size.as_str().unwrap_or_default());
             let done = normal(&about(claim), "VolumeResizeSuccessful", message);
             let change = json!({"status": {"capacity": {"storage": size}}});
-            return self.plan.request(patch(PERSISTENT_VOLUME_CLAIMS, claim, "status", change).say(done));
+            return self.requests.push(patch(PERSISTENT_VOLUME_CLAIMS, claim, "status", change).say(done));
         }
         let raised = self.directory_of(volume).and_then(|directory| match directory.share.quota {
             true => self.run(Task::Provide(build!(ProvideTask { directory, bytes: bytes(request) }))),
@@ -231,7 +233,7 @@ impl Work<'_> {
         });
         match raised {
             Err(why) => self.warn(claim, "VolumeResizeFailed", why),
-            Ok(true) => self.plan.request(patch(
+            Ok(true) => self.requests.push(patch(
                 PERSISTENT_VOLUMES,
                 volume,
                 "",
@@ -256,9 +258,9 @@ impl Work<'_> {
                 self.warn(volume, "VolumeFailedDelete", format!("{why}. {other}"));
             }
             Ok(true) if !is_deleting(volume) => {
-                self.plan.request(delete(PERSISTENT_VOLUMES, volume, "its directory has been removed"))
+                self.requests.push(delete(PERSISTENT_VOLUMES, volume, "its directory has been removed"))
             }
-            Ok(true) => self.plan.together(let_go(PERSISTENT_VOLUMES, volume, FINALIZER)),
+            Ok(true) => self.requests.extend(let_go(PERSISTENT_VOLUMES, volume, FINALIZER)),
             Ok(false) => {}
         }
     }

@@ -163,7 +163,8 @@ impl NodePlan<'_> {
         }
         if let Some(Fill { task, .. }) = fill {
             match self.want(task.clone()) {
-                None => return self.tell_progress(claim, &task),
+                None if has_begun => return self.tell_progress(claim, &task),
+                None => return,
                 Some(Outcome { error: Some(why), .. }) => return self.warn(claim, FAILED, why),
                 Some(Outcome { ref backups, .. }) if let Some(backup) = backups.last() => {
                     volume
@@ -185,7 +186,7 @@ impl NodePlan<'_> {
         if progress.is_some() {
             self.plan.wake(Duration::from_secs((PROGRESS_SECONDS - past).unsigned_abs()));
         }
-        if !self.is_waiting(task) && (progress.is_none() || past == 0) {
+        if progress.is_none() || past == 0 {
             let message = format!("Node {} is {}", self.name, activity(progress));
             self.plan.events.push(normal(&about(claim), "Provisioning", message));
         }

@@ -105,7 +105,7 @@ pub(super) fn restore(context: &Context<'_>) -> Plan {
 
 /// Creates the built-in classes that are missing.
 pub(super) fn create(caches: &Caches) -> Plan {
-    let mut plan = Plan::default();
+    let mut requests = Vec::new();
     let classes = [
         (DEFAULT, IMAGE, "Volumes on the pod's node, whose size is reserved and enforced."),
         (DIRECTORIES, DIRECTORY, "Directories on the pod's node. Their size is neither reserved nor enforced."),
@@ -128,9 +128,9 @@ pub(super) fn create(caches: &Caches) -> Plan {
             "provisioner": DRIVER, "parameters": {TYPE: kind}, "reclaimPolicy": "Delete",
             "volumeBindingMode": WAIT_FOR_FIRST_CONSUMER, "allowVolumeExpansion": true,
         });
-        plan.request(Action::Create { resource: STORAGE_CLASSES, body });
+        requests.push(Action::Create { resource: STORAGE_CLASSES, body });
     }
-    plan
+    Plan::of(requests)
 }
 
 /// Removes the built-in classes if they are disabled, and lets a user's default class win for as long as there is one.

@@ -28,13 +28,14 @@ use kontiki_api::volume_restore::{Mode, Step, VolumeRestore, VolumeRestoreSpec, 
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
+use super::backup_objects::patch_status;
 use crate::framework::caches::resources::{
     NAMESPACES, NODE_STORAGES, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, STATEFUL_SETS,
     STORAGE_CLASSES, VOLUME_BACKUP_POLICIES, VOLUME_BACKUPS, VOLUME_RESTORES,
 };
 use crate::framework::caches::{Caches, decode, mentions};
-use crate::framework::plan::{Plan, PlannedRequest, merge_diff};
-use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
+use crate::framework::plan::{Plan, PlannedRequest};
+use crate::framework::{Context, Controller, Failure, Item, Occurrence, Waker, Watch, itself};
 use crate::shared::storage_objects::{delete, get, is_deleting, patch};
 
 /// See the module's documentation.
@@ -102,10 +103,13 @@ enum Turn {
 struct Restore<'a> {
     caches: &'a Caches,
     now: Timestamp,
+    seed: u64,
     name: &'a str,
     uid: &'a str,
     spec: &'a VolumeRestoreSpec,
     status: VolumeRestoreStatus,
+    /// Why a write of the last plan has failed.
+    failure: Option<&'a Failure>,
     /// These do not depend on each other.
     requests: Vec<PlannedRequest>,
 }
@@ -119,8 +123,19 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Plan {
         return plan;
     }
     let (before, is_cancelled) = (object.status.clone().unwrap_or_default(), is_deleting(&json));
+    let failure = context.last_failures.iter().find(|it| !it.is_race());
     let (name, uid) = (&*item.key.name, view::metadata(&json).uid());
-    let mut work = Restore { caches, now, name, uid, spec: &object.spec, status: before.clone(), requests: Vec::new() };
+    let mut work = Restore {
+        caches,
+        now,
+        seed: context.seed,
+        name,
+        uid,
+        spec: &object.spec,
+        status: before.clone(),
+        failure,
+        requests: Vec::new(),
+    };
     let has_ended = object.has_ended() || (is_cancelled && before.step.is_none());
     if object.finalizers().iter().any(|it| it == FINALIZER) == has_ended {
         let others = object.finalizers().iter().map(String::as_str).filter(|it| *it != FINALIZER);
@@ -139,26 +154,24 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Plan {
         }
         return plan;
     }
-    let refusal = context.last_failures.iter().find(|it| ["Forbidden", "Invalid", "BadRequest"].contains(&&*it.reason));
+
+    let refusal = context.last_failures.iter().find(|it| is_refusal(it));
     let may_undo = !matches!(before.step, Some(Step::Exchanging | Step::Undoing));
     let turn = match refusal {
         _ if is_cancelled && may_undo => Err("it was cancelled".to_owned()),
         Some(refusal) if may_undo && object.spec.mode != Mode::Fill => Err(refusal.message.clone()),
-        Some(refusal) => work.advance().map(|turn| match turn {
-            Turn::Next(step) => Turn::Next(step),
-            _ => Turn::Waiting(refusal.message.clone()),
-        }),
-        None => work.advance(),
+        _ => work.advance(),
     };
     work.record(turn);
-    plan.together(std::mem::take(&mut work.requests));
-    if work.is_news(&before) {
-        work.status.update_time = Some(Time::in_seconds(now));
-        let change = json!({"status": merge_diff::between(&object.status, &Some(work.status))});
-        plan.independent(patch(VOLUME_RESTORES, &json, "status", change).action);
-    }
+
+    let mut plan = work.into_plan(&object, &before);
     plan.wake(LOOK_AGAIN);
     plan
+}
+
+/// Whether another attempt would fail too. A webhook may give any reason for its denial, or none.
+fn is_refusal(failure: &Failure) -> bool {
+    ["Forbidden", "Invalid", "BadRequest"].contains(&&*failure.reason) || failure.message.contains("denied the request")
 }
 
 impl Restore<'_> {
@@ -193,6 +206,9 @@ impl Restore<'_> {
         }
         let step = self.status.step.map_or_else(|| "Pending".to_owned(), |step| format!("{step:?}"));
         let (status, reason, message) = match turn {
+            Turn::Busy(_) | Turn::Waiting(_) if let Some(failure) = self.failure => {
+                (Status::Unknown, "Waiting", failure.message.clone())
+            }
             Turn::Busy(message) => (Status::Unknown, step.as_str(), message),
             Turn::Waiting(message) => (Status::Unknown, "Waiting", message),
             Turn::Failing(message) => (Status::False, "Failing", message),
@@ -202,6 +218,31 @@ impl Restore<'_> {
             Turn::Next(_) => (Status::Unknown, step.as_str(), String::new()),
         };
         condition::set(&mut self.status.conditions, Condition::ready(status, reason, &message, self.now));
+    }
+
+    /// Ties the status to the other writes.
+    fn into_plan(mut self, object: &VolumeRestore, before: &VolumeRestoreStatus) -> Plan {
+        if !self.is_news(before) {
+            return Plan::of(self.requests);
+        }
+        self.status.update_time = Some(Time::in_seconds(self.now));
+        let is_new_step = self.status.step != before.step;
+        let status = Plan::of(patch_status(object, &object.status, &Some(self.status)));
+
+        let mut plan = Plan::default();
+        if is_new_step {
+            // Another leader must find the step, and the node that was chosen with it.
+            plan.together([status]);
+            plan.together(self.requests);
+        } else if self.failure.is_some() {
+            plan.together(self.requests);
+            plan.independent(status);
+        } else {
+            // The status says that these writes are under way.
+            plan.together(self.requests);
+            plan.branch(status);
+        }
+        plan
     }
 
     /// Whether the status should be written now.

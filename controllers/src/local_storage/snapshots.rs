@@ -27,7 +27,7 @@ use crate::framework::caches::resources::{
     PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES, VOLUME_SNAPSHOT_CLASSES, VOLUME_SNAPSHOT_CONTENTS,
     VOLUME_SNAPSHOTS,
 };
-use crate::framework::plan::{Action, Plan, key_of, normal, warning};
+use crate::framework::plan::{Action, Plan, PlannedRequest, key_of, normal, warning};
 use crate::shared::storage_objects::{capacity, get, is_deleting, let_go};
 
 const IS_DEFAULT: &str = "snapshot.storage.kubernetes.io/is-default-class";
@@ -62,7 +62,9 @@ pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Plan {
         Some(content) => status_from(&content),
         None => match new_content(caches, &snapshot) {
             Ok(body) => {
-                plan.together(body.map(|body| Action::Create { resource: VOLUME_SNAPSHOT_CONTENTS, body }));
+                let create = body.map(|body| Action::Create { resource: VOLUME_SNAPSHOT_CONTENTS, body });
+                let failed = warning(&about(&snapshot), "SnapshotFailed", "cannot create the VolumeSnapshotContent: ");
+                plan.together(create.map(|create| PlannedRequest::from(create).complain(failed)));
                 return plan;
             }
             Err(why) => {

@@ -317,7 +317,9 @@ fn a_claim_with_a_data_source_gets_its_volume_only_when_that_is_filled() {
     update(&caches, clone);
     assert_plans(&caches, "nodes n1", "its agent has not reported its storage");
     finish_tasks(&caches, &Value::Null);
-    assert!(super::backup_tests::step(&caches, "nodes n1").contains(ASSIGN));
+    let assignment = super::backup_tests::step(&caches, "nodes n1");
+    assert!(assignment.contains(ASSIGN) && !assignment.contains("is filling"), "{assignment}");
+    assert_plans(&caches, "nodes n1", "Node n1 is filling");
     finish_tasks(&caches, &json!({"error": "the disk is full"}));
     assert_plans(&caches, "nodes n1", "ProvisioningFailed on clone: the disk is full");
     assert!(caches.get(&PERSISTENT_VOLUMES, &Key::new("", "pvc-clone")).is_none());
@@ -423,4 +425,45 @@ fn a_claim_has_the_backup_schedule_of_the_class_in_its_annotation() {
     claim["metadata"]["annotations"]["volume.beta.kubernetes.io/storage-class"] = "local".into();
     claim["spec"]["storageClassName"] = Value::Null;
     assert_eq!(backup_settings::BackupSettings::of_json(&caches, &claim).every(), "1h");
+}
+
+#[test]
+fn a_refused_class_does_not_hold_up_the_other() {
+    let caches = caches("");
+    report(&caches, &json!({"pool": "p"}));
+    let done = plan_for(&caches, &CONTROLLER, "storageclasses *").despite(" local ");
+    assert!(done.starts_with("create storageclasses.storage.k8s.io local-path"), "{done}");
+}
+
+#[test]
+fn a_refused_volume_does_not_hold_up_the_others_of_its_node() {
+    let (caches, _) = released("Delete");
+    report(&caches, &json!({"pool": "p", "available": 9 * GIB}));
+    see(&caches, claim("first", "1Gi"));
+    see(&caches, claim("second", "1Gi"));
+    let done = plan_for(&caches, &CONTROLLER, "nodes n1").despite("persistentvolumes pvc-first");
+    assert!(done.contains("create persistentvolumes pvc-second") && done.contains(DELETE), "{done}");
+}
+
+#[test]
+fn a_snapshot_is_told_why_its_content_is_refused() {
+    let (caches, _) = bound();
+    let class = json!({"kind": "VolumeSnapshotClass", "metadata": {"name": "c"}, "driver": DRIVER});
+    let spec = json!({"volumeSnapshotClassName": "c", "source": {"persistentVolumeClaimName": "data"}});
+    let snapshot = json!({"kind": "VolumeSnapshot", "metadata": {"name": "s", "namespace": "a"}, "spec": spec});
+    let served = |resource, kind: &str, namespaced| caches::Served {
+        resource,
+        kind: kind.to_owned(),
+        namespaced,
+        deletable: true,
+    };
+    caches.set_served(vec![
+        served(VOLUME_SNAPSHOT_CLASSES, "VolumeSnapshotClass", false),
+        served(VOLUME_SNAPSHOTS, "VolumeSnapshot", true),
+    ]);
+    [class, snapshot].into_iter().for_each(|object| see(&caches, object));
+
+    let plan = plan_for(&caches, &CONTROLLER, "volumesnapshots a/s");
+    let complaint = plan.requests().find_map(|request| request.on_failure.as_ref());
+    assert_eq!(complaint.map(|event| event.reason.as_str()), Some("SnapshotFailed"), "{plan}");
 }

@@ -90,3 +90,22 @@ fn only_a_released_volume_with_the_policy_delete_loses_its_directory() {
         assert_eq!(run(&caches).contains("delete persistentvolumes"), deletes, "{volumes:?}");
     }
 }
+
+#[test]
+fn a_removal_is_withdrawn_although_the_volume_that_is_now_retained_cannot_be_changed() {
+    let csi = json!({"driver": DRIVER, "volumeHandle": "pvc-u", "volumeAttributes": {"type": "nfs", "servers": "filer", "path": "/export"}});
+    let mut volume = json!({
+        "apiVersion": "v1", "kind": "PersistentVolume",
+        "metadata": {"name": "v", "deletionTimestamp": crate::testing::NOW, "finalizers": [FINALIZER]},
+        "spec": {"persistentVolumeReclaimPolicy": "Delete", "csi": csi}, "status": {"phase": "Released"},
+    });
+    let caches = caches(&volume.to_string());
+    see_node(&caches, "True", None);
+    assert!(run(&caches).contains(r#"{"remove":"#));
+
+    volume["metadata"]["resourceVersion"] = "11".into();
+    volume["spec"]["persistentVolumeReclaimPolicy"] = "Retain".into();
+    see(&caches, volume);
+    let done = plan_for(&caches, &CONTROLLER, "persistentvolumes pvc-u").despite("patch persistentvolumes");
+    assert!(done.starts_with("patch nodestorages") && done.contains(":null"), "{done}");
+}

@@ -41,7 +41,15 @@ impl Restore<'_> {
         }
         let [mut failing, mut waiting, mut busy] = [Vec::new(), Vec::new(), Vec::new()];
         let mut is_damaged = false;
-        for claim in &self.spec.claims {
+
+        // Claims get their nodes one at a time. After a failure any may be first, so that one does not hold up the rest.
+        let mut claims = Vec::from_iter(&self.spec.claims);
+        if self.failure.is_some()
+            && let Some(first) = usize::try_from(self.seed).unwrap_or_default().checked_rem(claims.len())
+        {
+            claims.rotate_left(first);
+        }
+        for claim in claims {
             let turn = self.fill_claim(&claim.name).unwrap_or_else(Turn::Failing);
             is_damaged |= matches!(turn, Turn::Damaged(_));
             match turn {

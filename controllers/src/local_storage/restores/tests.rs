@@ -11,10 +11,11 @@ use super::super::sources;
 use super::super::tests::update;
 use super::super::volumes::{RESTORING, on_node};
 use super::*;
+use crate::framework::Verb;
 use crate::framework::plan::Action;
 use crate::shared::storage_objects::{annotation, handle, json_of};
 use crate::shared::storage_tasks::{self, LOCAL_OWNER};
-use crate::testing::{caches, plan_for, text};
+use crate::testing::{caches, plan_for, plan_refused, text};
 
 const CLAIMS: [&str; 2] = ["data", "log"];
 const EARLIER: &str = "2026-01-01T00:09:40Z";
@@ -154,6 +155,23 @@ impl World {
         };
         let volumes = Vec::from_iter(self.all(&PERSISTENT_VOLUMES).iter().map(describe));
         format!("pod on {}; {}", text(&self.all(&PODS)[0]["spec"]["nodeName"]), volumes.join("; "))
+    }
+
+    /// Runs until a plan has this text, and returns that plan.
+    fn run_until(&mut self, text: &str) -> Plan {
+        for _ in 0..40 {
+            let plan = plan_for(&self.caches, &CONTROLLER, "volumerestores r");
+            if plan.to_string().contains(text) {
+                return plan;
+            }
+            self.step();
+        }
+        panic!("no plan has {text}");
+    }
+
+    /// The plan after a webhook has denied a write.
+    fn plan_refused(&self, write: (Verb, Resource)) -> Plan {
+        plan_refused(0, &self.caches, &CONTROLLER, "volumerestores r", write)
     }
 
     fn message(&self) -> String {
@@ -299,4 +317,48 @@ fn a_move_goes_on_if_a_plain_image_cannot_be_backed_up_while_its_pods_run() {
         world.add("kontiki.io/v1", "VolumeBackup", request);
         assert_eq!(world.finish(), end);
     }
+}
+
+#[test]
+fn no_volume_is_created_on_a_node_that_the_status_does_not_record() {
+    let plan = World::new(&json!({"mode": "Move"})).run_until("create persistentvolumes");
+    assert_eq!(plan.despite("volumerestores.kontiki.io/status"), "");
+}
+
+#[test]
+fn a_webhooks_denial_undoes_a_move() {
+    let mut world = World::new(&json!({"mode": "Move"}));
+    world.run_until("create persistentvolumes");
+    let plan = world.plan_refused((Verb::Create, PERSISTENT_VOLUMES)).to_string();
+    assert!(plan.contains(r#""step":"Undoing""#) && !plan.contains("create"), "{plan}");
+}
+
+#[test]
+fn a_refused_exchange_is_reported_and_a_new_leader_keeps_that_report() {
+    let mut world = World::new(&json!({}));
+    world.run_until(r#""volumeHandle":"restore-r-0""#);
+    let done = world.plan_refused((Verb::Update, PERSISTENT_VOLUMES)).despite("persistentvolumes data");
+    assert!(done.contains("persistentvolumes log") && done.contains("denied the request"), "{done}");
+
+    let waiting = Condition::ready(Status::Unknown, "Waiting", "denied", EARLIER.parse().unwrap());
+    world.change(&VOLUME_RESTORES, &Key::new("", "r"), &json!({"status": {"conditions": [waiting]}}));
+    let done = plan_for(&world.caches, &CONTROLLER, "volumerestores r").despite("persistentvolumes data");
+    assert!(!done.contains("volumerestores.kontiki.io/status"), "{done}");
+}
+
+#[test]
+fn a_claim_that_cannot_be_given_its_node_does_not_hold_up_the_others() {
+    let mut world = World::new(&json!({"mode": "Fill"}));
+    let class =
+        json!({"metadata": {"name": "local"}, "provisioner": DRIVER, "volumeBindingMode": "WaitForFirstConsumer"});
+    world.add("storage.k8s.io/v1", "StorageClass", class);
+    let source = json!({"apiGroup": "kontiki.io", "kind": "VolumeRestore", "name": "r"});
+    let pending = json!({"spec": {"volumeName": null, "storageClassName": "local", "dataSourceRef": source}});
+    for claim in CLAIMS {
+        world.change(&PERSISTENT_VOLUME_CLAIMS, &Key::new("a", claim), &pending);
+    }
+
+    assert!(!world.run_until("persistentvolumeclaims a/data").to_string().contains("a/log"));
+    let plan = world.plan_refused((Verb::Update, PERSISTENT_VOLUME_CLAIMS)).to_string();
+    assert!(plan.contains("persistentvolumeclaims a/log"), "{plan}");
 }
