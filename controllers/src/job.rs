@@ -7,7 +7,7 @@
 //!
 //! A Job's outcome is announced (`SuccessCriteriaMet`, `FailureTarget`) before its pods are deleted, and becomes final
 //! (`Complete`, `Failed`) when the last one is gone and counted. Rules, numbers and messages are upstream's, except
-//! that the failure [`backoff`] is derived from the pods and survives a leader change.
+//! that the failure [`backoff`] is stored, and survives a leader change.
 
 use client::Key;
 use client::matching::label_selector;

@@ -102,6 +102,7 @@ pub(super) const WRITTEN_BY_KONTIKI: &[(&str, &str, &str)] = &[
     ("kontiki.io/lost", "Node", "Most of its observers have lost it, so connections to its pods are reset"),
     ("kontiki.io/network kontiki.io/paths", "Node", "Its WireGuard keys, and the state of its paths to other nodes"),
     ("kontiki.io/per-node kontiki.io/proxy", "the objects of a proxy", "Labels for the pods of its DaemonSet, and with its name"),
+    ("kontiki.io/recent-failures", "Job", "How many pods have failed since the last success, and when the last one did, for its back-off"),
     ("kontiki.io/recycled-claim", "Pod", "The claim whose data it erases"),
     ("kontiki.io/restored", "Node, CronJob, Job", "The Node had attached volumes in the backup that the cluster was restored from. The others are suspended until that copy takes over"),
     ("kontiki.io/scheduled-runs", "CronJob", "The spans of scheduled times that have run, so that a clock that is set back repeats none"),

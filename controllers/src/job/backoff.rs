@@ -1,26 +1,73 @@
 //! A Job's failure back-off: 10 s, doubled for each failure since the last success, up to 10 minutes.
 //!
-//! Failures are counted from existing pods, so a failed pod that was deleted causes no back-off.
+//! A failed pod may be deleted, so an annotation of the Job records the failures, as in `3/2026-01-01T00:00:00Z`.
 
+use std::fmt;
 use std::time::Duration;
 
 use apimachinery::back_off::BackOff;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
+use kube::ResourceExt as _;
 
+use super::facts::Facts;
 use super::pods::JobPod;
 use crate::shared::wall_clock;
 
+pub(super) const ANNOTATION: &str = "kontiki.io/recent-failures";
 const WAIT: BackOff = BackOff::millis(10_000, 600_000);
 
-/// How long no pod is created yet, because of the pods that failed since one last succeeded.
-pub(super) fn of_job(job: &Job, pods: &[&JobPod<'_>], now: Timestamp) -> Option<Duration> {
-    let succeeded = pods.iter().filter(|pod| pod.has_succeeded()).map(|pod| pod.finished_at()).max();
-    // Who was let go before its end was told to go, because it was too many.
-    let failed = pods.iter().filter(|pod| pod.has_failed(job) && (pod.is_tracked() || !pod.is_leaving()));
-    let failed = failed.map(|pod| pod.finished_at());
-    let since: Vec<Timestamp> = failed.filter(|end| succeeded.is_none_or(|success| *end > success)).collect();
-    left(since.len(), *since.iter().max()?, now)
+/// The pods that have failed since one last succeeded.
+#[derive(Clone, Copy)]
+pub(super) struct Streak {
+    failures: usize,
+    /// When the last one ended.
+    last: Timestamp,
+}
+
+impl Streak {
+    /// The recorded failures, and those of pods that ended later. A limit for each index has its back-off in the pods instead.
+    pub(super) fn of(facts: &Facts<'_>) -> Option<Self> {
+        if facts.has_limit_per_index() {
+            return None;
+        }
+
+        // A time in the future would hide all that happens until then.
+        let is_past = |end: &Timestamp| !wall_clock::is_ahead(*end, facts.now);
+        let succeeded = facts.pods.iter().filter(|pod| pod.has_succeeded());
+        let last_success = succeeded.map(|pod| pod.finished_at()).filter(is_past).max();
+        let is_recent = |end: &Timestamp| is_past(end) && Some(*end) > last_success;
+
+        // A pod that is deleted without its finalizer was one too many, or has been recorded.
+        let failed =
+            facts.pods.iter().filter(|pod| pod.has_failed(facts.job) && (pod.is_tracked() || !pod.is_leaving()));
+        let ends: Vec<Timestamp> = failed.map(|pod| pod.finished_at()).filter(is_recent).collect();
+        let last = ends.iter().copied().max();
+        let Some(recorded) = Self::recorded(facts.job).filter(|recorded| is_recent(&recorded.last)) else {
+            return Some(Self { failures: ends.len(), last: last? });
+        };
+
+        let later = ends.iter().filter(|end| **end > recorded.last).count();
+        let failures = recorded.failures.saturating_add(later).max(ends.len());
+        Some(Self { failures, last: last.map_or(recorded.last, |last| last.max(recorded.last)) })
+    }
+
+    fn recorded(job: &Job) -> Option<Self> {
+        let (failures, last) = job.annotations().get(ANNOTATION)?.split_once('/')?;
+        Some(Self { failures: failures.parse().ok()?, last: last.parse().ok()? })
+    }
+}
+
+impl fmt::Display for Streak {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}/{}", self.failures, self.last)
+    }
+}
+
+/// How long no pod is created yet.
+pub(super) fn of_job(facts: &Facts<'_>) -> Option<Duration> {
+    let Streak { failures, last } = Streak::of(facts)?;
+    left(failures, last, facts.now)
 }
 
 /// The same for the replacement of the last failed pod of an index.

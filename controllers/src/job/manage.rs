@@ -48,9 +48,7 @@ pub(super) fn moves<'a>(facts: &Facts<'a>) -> Moves<'a> {
     if missing == 0 || facts.is_namespace_terminating {
         return moves;
     }
-    if !facts.has_limit_per_index()
-        && let Some(wait) = backoff::of_job(facts.job, &facts.pods, facts.now)
-    {
+    if let Some(wait) = backoff::of_job(facts) {
         return Moves { wait: Some(wait), ..moves };
     }
 

@@ -4,8 +4,10 @@ use client::event_recorder::Event;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{JobCondition, JobStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::ResourceExt as _;
 use serde_json::json;
 
+use super::backoff::{ANNOTATION, Streak};
 use super::facts::Facts;
 use super::outcome::Outcome;
 use super::owner;
@@ -37,8 +39,17 @@ pub(super) fn condition<'a>(status: &'a JobStatus, kind: &str) -> Option<&'a Job
 pub(super) fn report(plan: &mut Plan, facts: &Facts<'_>, tracking: &Tracking<'_>, outcome: Option<&Outcome>) {
     let mut after = counts(facts, tracking);
     let event = conclude(&mut after, facts, tracking, outcome);
-    let Some(patch) = between(facts.status, &after) else { return };
-    let mut request = PlannedRequest::from(Action::update_status(facts.job, json!({ "status": patch })));
+    let status = between(facts.status, &after);
+
+    let streak = Streak::of(facts).filter(|_| outcome.is_none()).map(|streak| streak.to_string());
+    let patch = if facts.job.annotations().get(ANNOTATION) == streak.as_ref() {
+        let Some(status) = status else { return };
+        json!({"status": status})
+    } else {
+        json!({"metadata": {"annotations": {ANNOTATION: streak}}, "status": status.unwrap_or_else(|| json!({}))})
+    };
+
+    let mut request = PlannedRequest::from(Action::update_status(facts.job, patch));
     request.on_success = event;
     plan.request(request);
 }
@@ -58,8 +69,10 @@ fn counts(facts: &Facts<'_>, tracking: &Tracking<'_>) -> JobStatus {
     };
     if let Some(indexed) = &facts.indexed {
         let completed = indexed.before.with(tracking.indexes.iter().copied());
-        // Of a Job that became shorter fewer indexes count, and the server lets no number fall.
-        after.succeeded = some(completed.count().max(facts.status.succeeded.unwrap_or(0)));
+        // The server lets the number fall only while the Job can be scaled down.
+        let is_elastic = facts.spec.completions == facts.spec.parallelism;
+        let least = if is_elastic { 0 } else { facts.status.succeeded.unwrap_or(0) };
+        after.succeeded = some(completed.count().max(least));
         after.completed_indexes = Some(completed.to_string()).filter(|text| !text.is_empty());
         after.failed_indexes = indexed.failed.as_ref().map(ToString::to_string);
     }

@@ -122,26 +122,26 @@ fn the_way_in_which_a_pod_failed_may_decide() {
     check(
         &(job(&policy("Ignore"), &status) + &p),
         expect![[r#"
-        patch jobs.batch/status a/sum {"metadata":{"resourceVersion":"7"},"status":{"active":null}}
-        patch pods a/p {"metadata":{"finalizers":[],"resourceVersion":"10","uid":"p"}}
-        wake after 5s
-    "#]],
+            patch jobs.batch/status a/sum {"metadata":{"annotations":{"kontiki.io/recent-failures":"1/2026-01-01T00:09:55Z"},"resourceVersion":"7"},"status":{"active":null}}
+            patch pods a/p {"metadata":{"finalizers":[],"resourceVersion":"10","uid":"p"}}
+            wake after 5s
+        "#]],
     );
     check(
         &(job(&policy("Count"), &status) + &p),
         expect![[r#"
-        patch jobs.batch/status a/sum {"metadata":{"resourceVersion":"7"},"status":{"active":null,"uncountedTerminatedPods":{"failed":["p"]}}}
-        patch pods a/p {"metadata":{"finalizers":[],"resourceVersion":"10","uid":"p"}}
-        wake after 5s
-    "#]],
+            patch jobs.batch/status a/sum {"metadata":{"annotations":{"kontiki.io/recent-failures":"1/2026-01-01T00:09:55Z"},"resourceVersion":"7"},"status":{"active":null,"uncountedTerminatedPods":{"failed":["p"]}}}
+            patch pods a/p {"metadata":{"finalizers":[],"resourceVersion":"10","uid":"p"}}
+            wake after 5s
+        "#]],
     );
     check(
         &(job(&policy("FailJob"), &status) + &pod("p", "Failed", TRACKED, &exit(1, "09:55"))),
         expect![[r#"
-        patch jobs.batch/status a/sum {"metadata":{"resourceVersion":"7"},"status":{"active":null,"uncountedTerminatedPods":{"failed":["p"]}}}
-        patch pods a/p {"metadata":{"finalizers":[],"resourceVersion":"10","uid":"p"}}
-        wake after 5s
-    "#]],
+            patch jobs.batch/status a/sum {"metadata":{"annotations":{"kontiki.io/recent-failures":"1/2026-01-01T00:09:55Z"},"resourceVersion":"7"},"status":{"active":null,"uncountedTerminatedPods":{"failed":["p"]}}}
+            patch pods a/p {"metadata":{"finalizers":[],"resourceVersion":"10","uid":"p"}}
+            wake after 5s
+        "#]],
     );
     let disrupted = "podFailurePolicy: {rules: [{action: Ignore, onPodConditions: [{type: DisruptionTarget}]}]}";
     let condition = format!("{}, conditions: [{{type: DisruptionTarget, status: 'True'}}]", exit(137, "09:10"));
@@ -149,10 +149,10 @@ fn the_way_in_which_a_pod_failed_may_decide() {
     check(
         &(job(&spec, &status) + &pod("p", "Failed", TRACKED, &condition)),
         expect![[r#"
-        patch jobs.batch/status a/sum {"metadata":{"resourceVersion":"7"},"status":{"active":null}}
-        patch pods a/p {"metadata":{"finalizers":[],"resourceVersion":"10","uid":"p"}}
-        create pods a/sum-4w4q7 labels={"app":"sum"}
-          say Normal SuccessfulCreate on sum: Created pod: sum-4w4q7
-    "#]],
+            patch jobs.batch/status a/sum {"metadata":{"annotations":{"kontiki.io/recent-failures":"1/2026-01-01T00:09:10Z"},"resourceVersion":"7"},"status":{"active":null}}
+            patch pods a/p {"metadata":{"finalizers":[],"resourceVersion":"10","uid":"p"}}
+            create pods a/sum-4w4q7 labels={"app":"sum"}
+              say Normal SuccessfulCreate on sum: Created pod: sum-4w4q7
+        "#]],
     );
 }

@@ -173,3 +173,15 @@ fn a_pod_that_is_stopped_by_its_jobs_success_is_no_failure() {
         &[r#""status":{"terminating":1}"#, "patch pods a/b"],
     );
 }
+
+#[test]
+fn a_shortened_job_counts_no_removed_index() {
+    let running = pod("a", "Running", &format!("{TRACKED}, {}", of_index(0, "")), "");
+    let status = format!("active: 1, succeeded: 1, completedIndexes: '1', {STARTED}");
+    for (parallelism, expected) in
+        [(1, r#"{"completedIndexes":null,"succeeded":null}"#), (2, r#"{"completedIndexes":null}"#)]
+    {
+        let given = job(&format!("completions: 1, parallelism: {parallelism}, completionMode: Indexed"), &status);
+        testing::check_lines(&super::CONTROLLER, "jobs a/sum", &[given + &running], &[expected]);
+    }
+}

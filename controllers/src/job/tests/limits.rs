@@ -12,15 +12,17 @@ fn a_failed_pod_is_replaced_after_ten_seconds_then_twenty() {
     check(
         &(job(ONE, &format!("failed: 1, {STARTED}")) + &first),
         expect![[r#"
-        wake after 5s
-    "#]],
+            patch jobs.batch/status a/sum {"metadata":{"annotations":{"kontiki.io/recent-failures":"1/2026-01-01T00:09:55Z"},"resourceVersion":"7"},"status":{}}
+            wake after 5s
+        "#]],
     );
     let second = pod("b", "Failed", "", &exit(1, "09:57"));
     check(
         &(job(ONE, &format!("failed: 2, {STARTED}")) + &first + &second),
         expect![[r#"
-        wake after 17s
-    "#]],
+            patch jobs.batch/status a/sum {"metadata":{"annotations":{"kontiki.io/recent-failures":"2/2026-01-01T00:09:57Z"},"resourceVersion":"7"},"status":{}}
+            wake after 17s
+        "#]],
     );
     let success = pod("c", "Succeeded", "", &exit(0, "09:58"));
     let spec = ONE.replace("completions: 1", "completions: 2");
@@ -41,11 +43,11 @@ fn a_pod_on_its_way_out_is_replaced_at_once_or_when_it_ended() {
     check(
         &(job(ONE, &status) + &given),
         expect![[r#"
-        patch jobs.batch/status a/sum {"metadata":{"resourceVersion":"7"},"status":{"uncountedTerminatedPods":{"failed":["a"]}}}
-        patch pods a/a {"metadata":{"finalizers":[],"resourceVersion":"10","uid":"a"}}
-        create pods a/sum-4w4q7 labels={"app":"sum"}
-          say Normal SuccessfulCreate on sum: Created pod: sum-4w4q7
-    "#]],
+            patch jobs.batch/status a/sum {"metadata":{"annotations":{"kontiki.io/recent-failures":"1/2026-01-01T00:09:10Z"},"resourceVersion":"7"},"status":{"uncountedTerminatedPods":{"failed":["a"]}}}
+            patch pods a/a {"metadata":{"finalizers":[],"resourceVersion":"10","uid":"a"}}
+            create pods a/sum-4w4q7 labels={"app":"sum"}
+              say Normal SuccessfulCreate on sum: Created pod: sum-4w4q7
+        "#]],
     );
     let patient = format!("{ONE}, podReplacementPolicy: Failed");
     check(
@@ -58,9 +60,9 @@ fn a_pod_on_its_way_out_is_replaced_at_once_or_when_it_ended() {
     check(
         &(job(&patient, &status) + &given.replace("Seconds: 30", "Seconds: 0")),
         expect![[r#"
-        patch jobs.batch/status a/sum {"metadata":{"resourceVersion":"7"},"status":{"uncountedTerminatedPods":{"failed":["a"]}}}
-        patch pods a/a {"metadata":{"finalizers":[],"resourceVersion":"10","uid":"a"}}
-    "#]],
+            patch jobs.batch/status a/sum {"metadata":{"annotations":{"kontiki.io/recent-failures":"1/2026-01-01T00:09:40Z"},"resourceVersion":"7"},"status":{"uncountedTerminatedPods":{"failed":["a"]}}}
+            patch pods a/a {"metadata":{"finalizers":[],"resourceVersion":"10","uid":"a"}}
+        "#]],
     );
 }
 
@@ -85,4 +87,27 @@ fn restarts_in_place_count_as_failures() {
           say Normal SuccessfulDelete on sum: Deleted pod: p
     "#]],
     );
+}
+
+#[test]
+fn the_back_off_outlasts_the_failed_pods() {
+    let failed = |at| pod("a", "Failed", TRACKED, &exit(1, at));
+    for (recorded, pods, wait, written) in [
+        ("3/2026-01-01T00:09:50Z", String::new(), Some(30), None),
+        ("3/2026-01-01T00:09:50Z", failed("09:50"), Some(30), None),
+        ("3/2026-01-01T00:09:50Z", failed("09:55"), Some(75), Some(r#""4/2026-01-01T00:09:55Z""#)),
+        ("3/2026-01-01T00:09:50Z", pod("a", "Succeeded", TRACKED, &exit(0, "09:55")), None, Some("null")),
+        ("3/2027-01-01T00:09:50Z", failed("09:55"), Some(5), Some(r#""1/2026-01-01T00:09:55Z""#)),
+        ("nonsense", String::new(), None, Some("null")),
+    ] {
+        let annotated = format!("uid: j1, annotations: {{kontiki.io/recent-failures: '{recorded}'}},");
+        let given = job("completions: 2", STARTED).replace("uid: j1,", &annotated) + &pods;
+        let plan = crate::testing::plan_for(&crate::testing::caches(&given), &super::CONTROLLER, "jobs a/sum");
+        assert_eq!(plan.wake_after.map(|after| after.as_secs()), wait, "{given}");
+
+        let text = plan.to_string();
+        let value = text.split_once(r#"recent-failures":"#).and_then(|(_, rest)| rest.split('}').next());
+        assert_eq!(value, written, "{text}");
+        assert_eq!(text.contains("create pods"), wait.is_none(), "{text}");
+    }
 }

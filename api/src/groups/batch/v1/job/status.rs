@@ -48,11 +48,15 @@ pub(super) fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
     check_times(new, old, &path, errors);
     check_finished(new, &path, errors);
     check_indexes(new, &path, errors);
-    for (field, now, before) in [
-        ("failed", status.failed(), old.status().failed()),
-        ("succeeded", status.succeeded(), old.status().succeeded()),
+
+    // An Indexed Job that is scaled down loses the successes of its removed indexes.
+    let is_elastic =
+        new.spec().completion_mode() == Some("Indexed") && new.spec().completions() == new.spec().parallelism();
+    for (field, now, before, may_fall) in [
+        ("failed", status.failed(), old.status().failed(), false),
+        ("succeeded", status.succeeded(), old.status().succeeded(), is_elastic),
     ] {
-        if now < before {
+        if now < before && !may_fall {
             errors.invalid(&path.field(field), now, format!("cannot decrease the {field} counter"));
         }
     }

@@ -135,6 +135,20 @@ fn a_suspended_job_without_pods_may_be_placed_and_sized_again() {
 }
 
 #[test]
+fn only_a_job_that_can_be_scaled_down_may_lose_successes() {
+    for (mode, parallelism, may_fall) in [("Indexed", 2, true), ("Indexed", 1, false), ("NonIndexed", 2, false)] {
+        let mut old = created(&job::KIND, &job_of("completions: 2"));
+        old.set("spec.completionMode", mode);
+        old.set("spec.parallelism", i64::from(parallelism));
+        old.set("status.succeeded", 2_i64);
+        let errors = status_errors(&job::KIND, &old, |job| {
+            job.set("status.succeeded", 1_i64);
+        });
+        assert_eq!(errors.is_empty(), may_fall, "{mode} {parallelism}: {errors:?}");
+    }
+}
+
+#[test]
 fn the_status_of_a_job_tells_a_consistent_story() {
     let kind = &job::KIND;
     let old = created(kind, &job_of(""));
