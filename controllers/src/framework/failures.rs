@@ -22,6 +22,10 @@ impl Failure {
 impl From<kube::Error> for Failure {
     fn from(error: kube::Error) -> Self {
         match error {
+            // A webhook need not give a reason for its denial.
+            kube::Error::Api(status) if status.reason.is_empty() && matches!(status.code, 400 | 403) => {
+                Self { reason: "Forbidden".to_owned(), message: status.message.clone() }
+            }
             kube::Error::Api(status) => Self { reason: status.reason.clone(), message: status.message.clone() },
             other => Self { reason: "Unreachable".to_owned(), message: other.to_string() },
         }

@@ -1,6 +1,7 @@
 //! Carries out deletions, and asks the store whether an object is absent.
 
 use apimachinery::env::InjectedBug;
+use apimachinery::percent;
 use apimachinery::view;
 use client::{Key, Resource};
 use futures_util::stream::{self, StreamExt};
@@ -74,27 +75,36 @@ pub(in crate::runtime) async fn one(acting: &Acting, deletion: &Deletion) -> Res
 }
 
 /// Deletes a page of what a resource has in the terminating namespace with this name and UID.
+///
+/// That is the first page on which a deletion succeeds, so objects that are held or refused do not shield the others.
 pub(super) async fn contents(acting: &Acting, resource: &Resource, namespace: &str, uid: &str) -> Result<(), Failed> {
-    let mut deletions = Vec::new();
-    visit_page(&acting.client, &format!("{}?limit={PAGE}", resource.path(namespace)), METADATA_LIST, |item| {
-        if !view::metadata(&item).deletion_timestamp().is_set() {
-            let deletion = Deletion::new(resource.clone(), &item, "its namespace is being deleted");
-            deletions.push(deletion.while_owned_as_observed());
+    let first = format!("{}?limit={PAGE}", resource.path(namespace));
+    let mut path = first.clone();
+    let mut outcomes = Vec::new();
+    loop {
+        let mut deletions = Vec::new();
+        let token = visit_page(&acting.client, &path, METADATA_LIST, |item| {
+            if !view::metadata(&item).deletion_timestamp().is_set() {
+                let deletion = Deletion::new(resource.clone(), &item, "its namespace is being deleted");
+                deletions.push(deletion.while_owned_as_observed());
+            }
+        })
+        .await?;
+
+        // A stale cache can still show the namespace when a new one has its name. The list may then be of the new one.
+        if !deletions.is_empty() && read(acting, &NAMESPACES, &Key::new("", namespace), Some(uid)).await?.is_none() {
+            return Err(Failed::unconfirmed(format!("namespace {namespace} is gone")));
         }
-    })
-    .await?;
-    if deletions.is_empty() {
-        return Ok(());
-    }
 
-    // A stale cache can still show the namespace when a new one has its name. The list may then be of the new one.
-    if read(acting, &NAMESPACES, &Key::new("", namespace), Some(uid)).await?.is_none() {
-        return Err(Failed::unconfirmed(format!("namespace {namespace} is gone")));
-    }
+        let requests = stream::iter(deletions).map(|deletion| async move { one(acting, &deletion).await });
+        outcomes.extend(requests.buffer_unordered(CONCURRENT_REQUESTS).collect::<Vec<_>>().await);
 
-    let requests = stream::iter(deletions).map(|deletion| async move { one(acting, &deletion).await });
-    let outcomes: Vec<Result<(), Failed>> = requests.buffer_unordered(CONCURRENT_REQUESTS).collect().await;
-    outcomes.into_iter().collect()
+        let is_throttled = outcomes.iter().any(|outcome| outcome.as_ref().is_err_and(|it| it.retry_after.is_some()));
+        match token.filter(|_| !is_throttled && outcomes.iter().all(Result::is_err)) {
+            Some(token) => path = format!("{first}&continue={}", percent::encode(&token)),
+            None => return outcomes.into_iter().collect(),
+        }
+    }
 }
 
 #[cfg(test)]
@@ -181,6 +191,16 @@ mod tests {
         }
         let patch = Action::Patch { resource: PODS, key: key(), subresource: "", patch: json!({}) };
         assert_eq!(exchange(vec![patch.into()], &[not_found("")]).await, "PATCH NotFound");
+    }
+
+    #[tokio::test]
+    async fn a_page_of_refused_objects_does_not_shield_the_next() {
+        let page = json!({"metadata": {"continue": "more"}, "items": [pod("p1", 5, "r1")]});
+        let namespace = json!({"metadata": {"uid": "n1"}});
+        let denial = json!({"code": 400, "message": "a webhook says no"});
+        let responses = [page.clone(), namespace.clone(), denial, page, namespace, json!({})];
+        let all = Action::DeleteAll { resource: PODS, namespace: "a".to_owned(), uid: "n1".to_owned() };
+        assert_eq!(exchange(vec![all.into()], &responses).await, "GET GET DELETE5 GET GET DELETE5 Forbidden");
     }
 
     #[tokio::test]
