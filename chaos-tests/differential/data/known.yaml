@@ -149,3 +149,7 @@
 - classes: [escape]
   detail: '^routes: /kontiki/v1/masters is authorized'
   reason: Every authenticated user may list the masters' addresses (docs/explanation/security-model.md).
+- classes: [stored, response]
+  detail: '\.metadata\.finalizers\[\] is "'
+  request: strategic-merge-patch
+  reason: If a list repeats an entry, the order that Kubernetes gives it after a patch depends on the spare capacity of a Go slice.
