@@ -123,7 +123,7 @@ chaos: ## The store, and the control plane on it, under faults, seed after seed 
 	KONTIKI_HOURS=$(HOURS) cargo test --profile sim --workspace --locked --test simulation every_seed -- --nocapture
 
 RUN := compare
-differential: ## Generated requests beside kube-apiserver: make differential RUN='compare --seed 7 --requests 5000' KONTIKI=FILE
+differential: ## Generated requests or histories beside Kubernetes: make differential RUN='histories compare --seed 7' KONTIKI=FILE
 	@$(KEEP_SUDO)
 	@tools/bootstrap compiler protoc control-plane
 	@tools/build/compile -p differential $(if $(KONTIKI),,-p kontiki) -p all-features --bins --examples --profile test

@@ -101,7 +101,7 @@ fn refusal(class: Class, laxer_code: &str, stricter: &Outcome) -> Vec<(Class, St
 }
 
 /// Describes each field in which the values differ. Go writes some empty fields and omits others, so those count as absent.
-fn fields(path: &str, ours: &Value, theirs: &Value, found: &mut Vec<String>) {
+pub(crate) fn fields(path: &str, ours: &Value, theirs: &Value, found: &mut Vec<String>) {
     if ours == theirs || is_empty(ours) && is_empty(theirs) {
         return;
     }

@@ -59,6 +59,12 @@ pub enum Error {
     /// A run that sends nothing would pass.
     #[error("there was no request to send: ask for at least one, or name a file that has a case")]
     NoRequests,
+    /// A run that plays nothing would pass.
+    #[error("there was no history to play: ask for at least one, or name a file that has one")]
+    NoHistories,
+    /// The webhook that a history needs could not be served.
+    #[error("cannot serve a webhook: {0}")]
+    Webhook(io::Error),
     /// A client certificate could not be issued.
     #[error("cannot issue a certificate: {0}")]
     Certificate(#[from] rcgen::Error),

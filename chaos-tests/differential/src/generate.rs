@@ -58,6 +58,11 @@ const FOCUS: [(&str, &[&str]); 5] = [
     ("resize", &["spec", "containers", "0", "resources"]),
 ];
 
+/// A seed that is short enough to be typed.
+pub fn fresh_seed() -> u64 {
+    rand::random::<u32>().into()
+}
+
 pub(crate) fn pick<'a, T>(random: &mut StdRng, choices: &'a [T]) -> &'a T {
     choices.choose(random).expect("there is something to choose from")
 }

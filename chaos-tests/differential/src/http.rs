@@ -1,7 +1,7 @@
 //! An HTTP/1.1 client that sends a request byte for byte. Usual clients repair or refuse the paths and headers that we test.
 
 use std::{
-    io::{self, BufRead as _, BufReader, Read as _, Write as _},
+    io::{self, BufRead, BufReader, Read as _, Write as _},
     net::{Ipv4Addr, TcpStream},
     sync::Arc,
     time::Duration,
@@ -70,6 +70,25 @@ impl Client {
         self.connect().and_then(|stream| self.exchange(stream, request)).unwrap_or_default()
     }
 
+    /// Sends the request for a watch, and hands over each line of the response until that ends.
+    pub(crate) fn watch(&self, request: &Request, mut on_line: impl FnMut(&[u8])) -> io::Result<()> {
+        let mut stream = self.connect()?;
+        stream.get_mut().write_all(&request.bytes)?;
+        stream.get_mut().flush()?;
+        if read_head(&mut stream)?.code != 200 {
+            return Err(io::Error::other("the watch was refused"));
+        }
+        stream.get_ref().sock.set_read_timeout(None)?;
+
+        let mut unread = Vec::new();
+        while read_chunk(&mut stream, &mut unread)? {
+            let complete = unread.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+            unread[..complete].split_inclusive(|byte| *byte == b'\n').for_each(&mut on_line);
+            unread.drain(..complete);
+        }
+        Ok(())
+    }
+
     fn connect(&self) -> io::Result<Stream> {
         let socket = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port))?;
         socket.set_nodelay(true)?;
@@ -111,7 +130,7 @@ impl Client {
     }
 }
 
-fn read_line(stream: &mut Stream) -> io::Result<String> {
+fn read_line(stream: &mut impl BufRead) -> io::Result<String> {
     let mut line = Vec::new();
     if stream.read_until(b'\n', &mut line)? == 0 {
         return Err(io::ErrorKind::UnexpectedEof.into());
@@ -123,7 +142,24 @@ fn read_head(stream: &mut Stream) -> io::Result<Head> {
     let status_line = read_line(stream)?;
     let code = status_line.split(' ').nth(1).unwrap_or_default().parse().map_err(io::Error::other)?;
 
-    let mut head = Head { code, ..Head::default() };
+    Ok(Head { code, ..read_headers(stream)? })
+}
+
+/// Reads a request as a server does, and returns its body.
+pub(crate) fn read_request(stream: &mut impl BufRead) -> io::Result<Vec<u8>> {
+    read_line(stream)?;
+    let head = read_headers(stream)?;
+
+    let mut body = vec![0; head.length.unwrap_or_default()];
+    stream.read_exact(&mut body)?;
+    if head.is_chunked {
+        read_chunks(stream, &mut body)?;
+    }
+    Ok(body)
+}
+
+fn read_headers(stream: &mut impl BufRead) -> io::Result<Head> {
+    let mut head = Head::default();
     loop {
         let line = read_line(stream)?;
         let Some((name, value)) = line.split_once(':') else { return Ok(head) };
@@ -136,13 +172,15 @@ fn read_head(stream: &mut Stream) -> io::Result<Head> {
     }
 }
 
-fn read_chunks(stream: &mut Stream, body: &mut Vec<u8>) -> io::Result<()> {
-    loop {
-        let size = u64::from_str_radix(&read_line(stream)?, 16).map_err(io::Error::other)?;
-        stream.take(size).read_to_end(body)?;
-        read_line(stream)?;
-        if size == 0 {
-            return Ok(());
-        }
-    }
+fn read_chunks(stream: &mut impl BufRead, body: &mut Vec<u8>) -> io::Result<()> {
+    while read_chunk(stream, body)? {}
+    Ok(())
+}
+
+/// Returns whether more chunks follow.
+fn read_chunk(stream: &mut impl BufRead, body: &mut Vec<u8>) -> io::Result<bool> {
+    let size = u64::from_str_radix(&read_line(stream)?, 16).map_err(io::Error::other)?;
+    stream.by_ref().take(size).read_to_end(body)?;
+    read_line(stream)?;
+    Ok(size > 0)
 }

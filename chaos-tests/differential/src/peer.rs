@@ -6,6 +6,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use serde::de::DeserializeOwned;
+
 use crate::{
     case::Case,
     catalog::Catalog,
@@ -34,7 +36,7 @@ impl Pair {
     pub(crate) fn start(kontiki: &Path) -> Result<Self> {
         let site = Site::new()?;
         let mut ours = site.start_kontiki(kontiki)?;
-        let mut theirs = site.start_kubernetes()?;
+        let mut theirs = site.start_kubernetes(&[])?;
         let worlds = [World::create(&mut ours)?, World::create(&mut theirs)?];
         Ok(Self { ours, theirs, worlds, _site: site })
     }
@@ -90,7 +92,7 @@ pub fn compare(kontiki: &Path, mut seed: u64, requests: usize) -> Result<Report>
 /// # Errors
 /// As [`compare`], and when the file cannot be read.
 pub fn rerun(kontiki: &Path, file: &Path) -> Result<Report> {
-    let cases = read_cases(file)?;
+    let cases: Vec<Case> = read_cases(file)?;
     let mut report = Report::default();
     let mut pair = Pair::start(kontiki)?;
     for case in cases {
@@ -100,7 +102,7 @@ pub fn rerun(kontiki: &Path, file: &Path) -> Result<Report> {
     report.finish()
 }
 
-pub(crate) fn read_cases(file: &Path) -> Result<Vec<Case>> {
+pub(crate) fn read_cases<T: DeserializeOwned>(file: &Path) -> Result<Vec<T>> {
     let text = fs::read_to_string(file).map_err(in_file(file))?;
     let cases = serde_json::Deserializer::from_str(&text).into_iter().collect::<serde_json::Result<_>>();
     cases.map_err(|source| Error::Cases { path: file.to_owned(), source })

@@ -7,7 +7,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
     case::Case,
@@ -44,19 +44,19 @@ pub fn record(kontiki: &Path) -> Result<Report> {
     let catalog = Catalog::read(&mut pair.theirs)?;
     let mut generator = Generator::new(&catalog, SEED);
 
-    let mut cases = read_cases(Path::new(FOUND))?;
+    let mut cases: Vec<Case> = read_cases(Path::new(FOUND))?;
     while cases.iter().map(|case| case.steps.len()).sum::<usize>() < REQUESTS {
         cases.push(generator.case());
     }
 
-    let mut lines = Vec::new();
+    let mut recording = Vec::new();
     for case in cases {
         let outcomes = execute::run(&mut pair.theirs, &case, Pace::Patient)?;
-        lines.push(serde_json::json!(Recorded { case, outcomes }).to_string() + "\n");
+        recording.push(Recorded { case, outcomes });
     }
     drop(pair);
 
-    compress(&lines.concat()).map_err(in_file(RECORDING))?;
+    write(RECORDING, &recording)?;
     replay(kontiki)
 }
 
@@ -65,14 +65,13 @@ pub fn record(kontiki: &Path) -> Result<Report> {
 /// # Errors
 /// When the master does not start, or the recording cannot be read.
 pub fn replay(kontiki: &Path) -> Result<Report> {
-    let recording = decompress().map_err(in_file(RECORDING))?;
+    let recording: Vec<Recorded> = read(RECORDING)?;
     let site = Site::new()?;
     let mut server = site.start_kontiki(kontiki)?;
     let mut world = World::create(&mut server)?;
 
     let mut report = Report::default();
-    for line in serde_json::Deserializer::from_slice(&recording).into_iter() {
-        let recorded: Recorded = line.map_err(|source| Error::Cases { path: RECORDING.into(), source })?;
+    for recorded in recording {
         report.judge(&recorded.case, |case, pace| {
             // Nobody has recorded what Kubernetes does with a shrunk case, so there is nothing to compare it with.
             let theirs = if recorded.case.steps.starts_with(&case.steps) { recorded.outcomes.as_slice() } else { &[] };
@@ -87,16 +86,28 @@ pub fn replay(kontiki: &Path) -> Result<Report> {
     report.finish()
 }
 
-fn compress(text: &str) -> io::Result<()> {
-    let mut xz = Command::new("xz").stdin(Stdio::piped()).stdout(fs::File::create(RECORDING)?).spawn()?;
+/// Writes a compressed file with one line of JSON for each item.
+pub(crate) fn write(file: &str, items: &[impl Serialize]) -> Result<()> {
+    let lines = Vec::from_iter(items.iter().map(|item| serde_json::json!(item).to_string() + "\n"));
+    compress(file, &lines.concat()).map_err(in_file(file))
+}
+
+pub(crate) fn read<T: DeserializeOwned>(file: &str) -> Result<Vec<T>> {
+    let lines = decompress(file).map_err(in_file(file))?;
+    let items = serde_json::Deserializer::from_slice(&lines).into_iter().collect::<serde_json::Result<_>>();
+    items.map_err(|source| Error::Cases { path: file.into(), source })
+}
+
+fn compress(file: &str, text: &str) -> io::Result<()> {
+    let mut xz = Command::new("xz").stdin(Stdio::piped()).stdout(fs::File::create(file)?).spawn()?;
     if let Some(mut input) = xz.stdin.take() {
         input.write_all(text.as_bytes())?;
     }
     if xz.wait()?.success() { Ok(()) } else { Err(io::Error::other("xz has failed")) }
 }
 
-fn decompress() -> io::Result<Vec<u8>> {
-    let output = Command::new("xz").args(["--decompress", "--stdout", RECORDING]).stderr(Stdio::inherit()).output()?;
+fn decompress(file: &str) -> io::Result<Vec<u8>> {
+    let output = Command::new("xz").args(["--decompress", "--stdout", file]).stderr(Stdio::inherit()).output()?;
     if output.status.success() { Ok(output.stdout) } else { Err(io::Error::other("xz has failed")) }
 }
 
@@ -106,9 +117,8 @@ mod tests {
 
     #[test]
     fn every_found_case_is_recorded() {
-        let recording = decompress().unwrap();
-        let lines = serde_json::Deserializer::from_slice(&recording).into_iter::<Recorded>();
-        let recorded = Vec::from_iter(lines.map(|line| line.unwrap().case));
+        let recording: Vec<Recorded> = read(RECORDING).unwrap();
+        let recorded = Vec::from_iter(recording.into_iter().map(|recorded| recorded.case));
         assert!(recorded.starts_with(&read_cases(Path::new(FOUND)).unwrap()), "run `make differential RUN=record`");
     }
 }

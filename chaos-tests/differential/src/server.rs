@@ -63,6 +63,15 @@ impl Server {
         }
     }
 
+    /// The same server, with connections of its own. It does not keep the server running.
+    pub(crate) fn connect(&self) -> Self {
+        Self::new(self.name, self.port, &self.pki, &self.log, Vec::new())
+    }
+
+    pub(crate) fn url(&self) -> String {
+        format!("https://127.0.0.1:{}", self.port)
+    }
+
     /// Repeats the check until it returns true. `subject` says what it is about.
     pub(crate) fn wait_until(&mut self, subject: &str, mut check: impl FnMut(&mut Self) -> Result<bool>) -> Result<()> {
         let started = Instant::now();
@@ -95,6 +104,19 @@ impl Server {
     }
 
     pub(crate) fn send(&mut self, step: &Step, pace: Pace) -> Result<Response> {
+        let request = self.request(step, pace)?;
+        Ok(self.client(&step.user)?.send(&request))
+    }
+
+    /// Hands over each event of a watch, until the watch ends or breaks.
+    pub(crate) fn watch(&mut self, step: &Step, mut on_event: impl FnMut(Value)) -> Result<()> {
+        let request = self.request(step, Pace::Fast)?;
+        let on_line = |line: &[u8]| on_event(serde_json::from_slice(line).unwrap_or_default());
+        drop(self.client(&step.user)?.watch(&request, on_line));
+        Ok(())
+    }
+
+    fn request(&mut self, step: &Step, pace: Pace) -> Result<Request> {
         let body = self.body_of(step)?;
         let mut head =
             format!("{} {} HTTP/1.1\r\nHost: kubernetes\r\nUser-Agent: test/1\r\n", step.method, step.target());
@@ -110,9 +132,7 @@ impl Server {
         bytes.extend(body);
 
         let silence = Duration::from_millis(if pace == Pace::Patient { 400 } else { 20 });
-        let request =
-            Request { bytes, is_head: step.method == "HEAD", silence: step.may_be_watch().then_some(silence) };
-        Ok(self.client(&step.user)?.send(&request))
+        Ok(Request { bytes, is_head: step.method == "HEAD", silence: step.may_be_watch().then_some(silence) })
     }
 
     fn implied_headers(&mut self, step: &Step) -> Result<Vec<(String, String)>> {

@@ -1,4 +1,4 @@
-//! Starts a Kontiki master and a kube-apiserver that trust the same CA, both without controllers.
+//! Starts a Kontiki master and a kube-apiserver that trust the same CA.
 
 use std::{
     fs,
@@ -51,6 +51,8 @@ const LATER_FEATURES: &[&str] = &[
     "UserNamespacesPodSecurityStandards",
 ];
 
+pub(crate) const FIRST_MASTER: &str = "master";
+
 /// The servers' files. They are in memory, because waiting for the disk would take most of a run.
 pub(crate) struct Site(TempDir);
 
@@ -64,34 +66,45 @@ impl Site {
         dir.map(Self).map_err(in_file("/dev/shm"))
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.0.path().join(name)
     }
 
+    /// Starts a master that runs no controllers.
     pub(crate) fn start_kontiki(&self, program: &Path) -> Result<Server> {
-        let dir = self.path("master");
+        let dir = self.path(FIRST_MASTER);
         fs::create_dir(&dir).map_err(in_file(&dir))?;
         fs::write(dir.join("crashes"), CRASHES).map_err(in_file(&dir))?;
+        self.start_master(program, FIRST_MASTER, free_address().port(), &["--init"])
+    }
 
+    /// The flags must say whether it creates a cluster or joins one.
+    pub(crate) fn start_master(&self, program: &Path, name: &str, store_port: u16, flags: &[&str]) -> Result<Server> {
+        let dir = self.path(name);
         let port = free_address().port();
         let mut command = Command::new(program);
-        command.args(["server", "--init", "--name=master", "--advertise-address=127.0.0.1", "--dir"]).arg(&dir);
+        command.args(["server", "--name", name, "--advertise-address=127.0.0.1", "--dir"]).arg(&dir).args(flags);
         command.arg(format!("--api-port={port}"));
-        command.arg(format!("--client-port={}", free_address().port()));
+        command.arg(format!("--client-port={store_port}"));
         command.arg(format!("--peer-port={}", free_address().port()));
         command.args(["--default-not-ready-toleration-seconds=300", "--default-unreachable-toleration-seconds=300"]);
 
-        let log = self.path("kontiki.log");
+        let log = self.path(&format!("{name}.log"));
         let process = Process::spawn(&mut command, &log).map_err(cannot_start(program))?;
-        let mut server = Server::new("Kontiki", port, &dir.join("pki"), &log, vec![process]);
-        server
-            .wait_until("/readyz", |server| Ok(dir.join("tokens/node").exists() && server.get("/readyz")?.is_some()))?;
+        let mut server = Server::new("Kontiki", port, &self.pki(), &log, vec![process]);
+        let token = self.path(FIRST_MASTER).join("tokens/node");
+        server.wait_until("/readyz", |server| Ok(token.exists() && server.get("/readyz")?.is_some()))?;
         Ok(server)
     }
 
+    /// The directory with the first master's certificates and keys.
+    pub(crate) fn pki(&self) -> PathBuf {
+        self.path(FIRST_MASTER).join("pki")
+    }
+
     /// Kontiki must have been started, since its certificates serve both.
-    pub(crate) fn start_kubernetes(&self) -> Result<Server> {
-        let pki = self.path("master/pki");
+    pub(crate) fn start_kubernetes(&self, flags: &[&str]) -> Result<Server> {
+        let pki = self.pki();
         for (from, to) in
             [("cluster-ca.crt", "ca.crt"), ("apiserver.crt", "server.crt"), ("apiserver.key", "server.key")]
         {
@@ -102,7 +115,7 @@ impl Site {
         let port = free_address().port();
         let mut command = kubernetes::kube_apiserver(port, self.0.path());
         command.arg(format!("--etcd-servers={etcd_url}"));
-        command.args(LATER_FEATURES.iter().map(|feature| format!("--feature-gates={feature}=true")));
+        command.args(later_features()).args(flags);
         command.args([
             "--enable-admission-plugins=NodeRestriction",
             "--advertise-address=192.0.2.1",
@@ -124,6 +137,10 @@ impl Site {
     }
 }
 
-fn cannot_start(program: impl Into<PathBuf>) -> impl FnOnce(std::io::Error) -> Error {
+pub(crate) fn later_features() -> impl Iterator<Item = String> {
+    LATER_FEATURES.iter().map(|feature| format!("--feature-gates={feature}=true"))
+}
+
+pub(crate) fn cannot_start(program: impl Into<PathBuf>) -> impl FnOnce(std::io::Error) -> Error {
     move |source| Error::Start { program: program.into(), source }
 }

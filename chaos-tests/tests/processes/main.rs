@@ -41,6 +41,7 @@ mod gateway_kinds;
 mod hardened;
 mod helm;
 mod helm_cluster;
+mod histories;
 mod history;
 #[path = "real_machines/hosts.rs"]
 mod hosts;

@@ -1,18 +1,11 @@
 //! Requests from fresh seeds, beside kube-apiserver. `chaos-tests/differential/README.md` says what to do with a failure.
 
-use std::time::SystemTime;
-
-use differential::Report;
+use differential::{Report, fresh_seed};
 
 use crate::program;
 
 /// One run uses one core, so there are two of them.
 const REQUESTS_PER_RUN: usize = 100_000;
-
-fn fresh_seed() -> u64 {
-    let nanoseconds = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.subsec_nanos());
-    u64::from(nanoseconds) + u64::from(std::process::id())
-}
 
 fn assert_passed(report: &Report) {
     eprintln!("{report}");

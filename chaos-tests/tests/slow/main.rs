@@ -20,6 +20,7 @@ mod guides;
 mod gvisor;
 mod harmless;
 mod helm;
+mod histories;
 #[path = "../processes/real_machines/hosts.rs"]
 mod hosts;
 mod install;
