@@ -11,8 +11,25 @@
 - detail: '^Pod/.*\.annotations\.kontiki\.io/start-without-masters is "false" against null'
   history: '"type":"Recreate"'
   reason: The pods of a Recreate Deployment do not start on a node that has no contact with the masters.
+- detail: '^Pod/.*\.annotations\.kontiki\.io/failed-daemon-pods is "\d+" against null'
+  history: '"family":"DaemonSet"'
+  reason: A DaemonSet's back-off is kept in its pods, so that it outlasts a leader.
 
 # Kubernetes has changed since 1.34.
 - detail: '^Job/.*\.status\.startTime is null against "<time>"'
   history: '"suspend":true'
   reason: Suspending a Job clears its start time since 1.36.
+
+# Kontiki goes on where Kubernetes stands still (docs/reference/controllers.md).
+- detail: '^Deployment/.*\.status\.availableReplicas is '
+  history: '"DELETE\.pods"'
+  diverges: true
+  reason: A Deployment does not count pods as available that their ReplicaSet has given up but cannot delete, and so goes on with its rollout.
+- detail: '^PersistentVolumeClaim/.*: Kontiki has more'
+  history: '"volumeClaimTemplates":\[\{"metadata":\{[^\]]*(\][^\]]*){0,3}"resourceVersion":"4711"'
+  diverges: true
+  reason: Kubernetes copies a claim template's resourceVersion, and so can never create the claim.
+
+# Without consequence.
+- detail: '^CustomResourceDefinition/.*\.metadata\.deletionGracePeriodSeconds is 0 against null'
+  reason: Kubernetes deletes a CRD by other code than other objects, which sets no grace period.

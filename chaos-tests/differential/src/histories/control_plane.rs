@@ -19,6 +19,8 @@ use crate::{
 /// The played nodes send no heartbeats.
 const NODE_GRACE_PERIOD: &str = "--node-monitor-grace-period=1h";
 
+const FOLLOWER_METRIC: &str = "leader_election_master_status{name=\"kube-controller-manager\"} 0";
+
 const MASTER_FLAGS: [&str; 4] = [
     NODE_GRACE_PERIOD,
     "--disable=load-balancer,ingress,gateway,local-storage,helm",
@@ -51,7 +53,7 @@ pub(super) struct ControlPlane {
     pub(super) api: Server,
     /// The directory with the certificates and keys.
     pub(super) pki: PathBuf,
-    /// The processes that may run controllers.
+    /// The processes that may run controllers. The one that was last seen to do so is first.
     managers: Vec<Server>,
     /// The URLs of the masters' etcd API.
     stores: Vec<String>,
@@ -107,15 +109,14 @@ impl ControlPlane {
 
     /// Whether no key waits in any controller's queue.
     pub(super) fn has_empty_queues(&mut self) -> Result<bool> {
-        for manager in &mut self.managers {
-            let response = manager.send(&Step::new(ADMINISTRATOR, "GET", "/metrics"), Pace::Fast)?;
-            let metrics = String::from_utf8_lossy(&response.body);
-            let has_work = metrics.lines().any(|line| line.starts_with("workqueue_depth{") && !line.ends_with(" 0"));
-            if has_work || !response.is_success() {
-                return Ok(false);
-            }
+        let response = self.managers[0].send(&Step::new(ADMINISTRATOR, "GET", "/metrics"), Pace::Fast)?;
+        let metrics = String::from_utf8_lossy(&response.body);
+        if metrics.contains(FOLLOWER_METRIC) {
+            self.managers.rotate_left(1);
+            return Ok(false);
         }
-        Ok(true)
+        let has_work = metrics.lines().any(|line| line.starts_with("workqueue_depth{") && !line.ends_with(" 0"));
+        Ok(response.is_success() && !has_work)
     }
 
     /// Makes another master the leader. Kubernetes and a single master have none.

@@ -58,7 +58,7 @@ pub(super) struct Differences {
 impl Differences {
     /// Whether there is one that matters, and that more time could remove.
     pub(super) fn may_pass(&self) -> bool {
-        !self.is_restless && (self.diverges || !self.new.is_empty())
+        !self.is_restless && !self.diverges && !self.new.is_empty()
     }
 }
 

@@ -4,8 +4,17 @@
 pub(super) const CUSTOM_KIND: &str = "Widget";
 pub(super) const CUSTOM_GROUP: &str = "{ns}.example.com";
 
-pub(super) const WORKLOADS: [&str; 7] =
-    ["CronJob", "Deployment", "DaemonSet", "Job", "ReplicaSet", "ReplicationController", "StatefulSet"];
+/// The kinds that have a controller of their own.
+pub(super) const CONTROLLED: [&str; 8] = [
+    "CronJob",
+    "Deployment",
+    "DaemonSet",
+    "Job",
+    "PodDisruptionBudget",
+    "ReplicaSet",
+    "ReplicationController",
+    "StatefulSet",
+];
 
 /// The kind, its API version, and whether it is namespaced.
 const BUILT_IN: [(&str, &str, bool); 17] = [

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::{
     history::NAMESPACE,
-    kinds::{CUSTOM_GROUP, CUSTOM_KIND, Kind, WORKLOADS},
+    kinds::{CONTROLLED, CUSTOM_GROUP, CUSTOM_KIND, Kind},
 };
 use crate::catalog::text;
 
@@ -111,8 +111,8 @@ impl Mirror {
         })
     }
 
-    pub(super) fn workload_paths(&self) -> impl Iterator<Item = String> {
-        WORKLOADS.iter().flat_map(|kind| self.all(kind)).map(|workload| self.path_of(workload))
+    pub(super) fn controlled_paths(&self) -> impl Iterator<Item = String> {
+        CONTROLLED.iter().flat_map(|kind| self.all(kind)).map(|object| self.path_of(object))
     }
 
     pub(super) fn path_of(&self, object: &Value) -> String {

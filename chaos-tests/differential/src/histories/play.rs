@@ -26,6 +26,9 @@ use crate::{
 /// The number of steps that begin between two calm moments. It keeps these moments a few seconds apart.
 const STEPS_AT_ONCE: usize = 120;
 
+/// The pause before each look for a calm moment, which costs as much as a few dozen writes.
+const PULSE: Duration = Duration::from_millis(400);
+
 /// Kubernetes' Job controller batches changes for a second, and retries after another.
 const PEER_SILENCE: Duration = Duration::from_millis(2500);
 /// Kontiki's state is compared after a silence in this range, since a wrong one is compared again.
@@ -98,7 +101,7 @@ impl Director<'_> {
     pub(super) fn play(&self, plane: ControlPlane, matches: &[&Match]) -> Result<()> {
         // Those that wait longest go first.
         let mut matches = Vec::from_iter(matches.iter().copied().filter(|it| !it.history.steps.is_empty()));
-        matches.sort_by_key(|it| Reverse(it.history.timers()));
+        matches.sort_by_key(|it| Reverse(it.history.timers() + retry_time(&it.history)));
 
         Stage::run(plane, matches.iter().map(|it| &it.history).collect(), |stage, plane| {
             let mut progress = Vec::from_iter(matches.iter().map(|_| Progress::Ready(0)));
@@ -107,9 +110,9 @@ impl Director<'_> {
                     plane.change_leader()?;
                 }
 
+                pause(PULSE);
                 let is_due = |(index, it): (usize, &Progress)| matches!(it, Progress::Settling(settling) if self.is_due(stage, index, matches[index], settling));
                 if !progress.iter().enumerate().any(is_due) {
-                    pause(Duration::from_millis(200));
                     continue;
                 }
 
@@ -190,6 +193,10 @@ impl Settling {
     }
 }
 
+fn retry_time(history: &History) -> Duration {
+    if history.has_guards() { RETRY } else { Duration::ZERO }
+}
+
 /// Returns whether one of the steps asks for a change of leader.
 fn begin_steps(stage: &Stage, matches: &[&Match], progress: &mut [Progress]) -> bool {
     let ready = progress.iter_mut().enumerate().filter_map(|(index, progress)| match *progress {
@@ -213,7 +220,8 @@ fn begin_steps(stage: &Stage, matches: &[&Match], progress: &mut [Progress]) -> 
 /// Takes Kubernetes' state as the expected one, unless it needs a nudge first. Returns whether the history ends early.
 fn record(stage: &Stage, index: usize, played: &Match, settling: &mut Settling, state: State) -> Option<bool> {
     let ends = state.is_restless || played.verdict.lock().is_final;
-    let may_retry = played.history.has_guards() && settling.step > 0;
+    // Nor does a budget's controller notice that a workload was scaled.
+    let may_retry = (played.history.has_guards() || played.history.creates("PodDisruptionBudget")) && settling.step > 0;
     if may_retry && !ends && !settling.is_examined && settling.nudges < NUDGES_MAX {
         settling.nudges += 1;
         settling.silent_since = None;
@@ -230,7 +238,7 @@ fn judge(played: &Match, settling: &mut Settling, state: &State) -> Option<bool>
     let theirs = played.expected.lock()[settling.step].clone();
     let differences = difference::between(&history, state, &theirs);
 
-    let retry = if history.has_guards() { RETRY } else { Duration::ZERO };
+    let retry = retry_time(&history);
     let deadline = *settling.deadline.get_or_insert(Instant::now() + PATIENCE + history.timer(settling.step) + retry);
     if differences.may_pass() && Instant::now() < deadline {
         return None;

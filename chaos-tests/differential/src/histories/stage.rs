@@ -222,10 +222,10 @@ impl<'a> Stage<'a> {
         let requests = match task {
             Task::Step(step) => return self.perform_step(api, history, *step),
             Task::Tend => kubelet::tend(&mut mirror.lock()),
-            Task::Stop => mirror.lock().workload_paths().map(|path| delete(&path, json!({}))).collect(),
+            Task::Stop => mirror.lock().controlled_paths().map(|path| delete(&path, json!({}))).collect(),
             Task::Nudge => {
                 let change = json!({ "metadata": { "labels": { NUDGE_LABEL: rand::random::<u32>().to_string() } } });
-                mirror.lock().workload_paths().map(|path| patch(&path, change.clone())).collect()
+                mirror.lock().controlled_paths().map(|path| patch(&path, change.clone())).collect()
             }
         };
 

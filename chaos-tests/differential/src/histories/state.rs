@@ -17,8 +17,10 @@ use crate::{catalog::text, error::Result, normalize::normalize, server::Server};
 /// Which of these a Deployment shows last depends on the order in which its controller sees changes.
 const PROGRESS_REASONS: [&str; 3] = ["NewReplicaSetCreated", "FoundNewReplicaSet", "ReplicaSetUpdated"];
 
-static DRAWN_NAMES: LazyLock<[(Regex, &str); 2]> = LazyLock::new(|| {
+static DRAWN_NAMES: LazyLock<[(Regex, &str); 3]> = LazyLock::new(|| {
     [
+        // The shared nodes are alike.
+        (r"\bshared-[ab]\b", "<shared node>"),
         // How much of a long name is left depends on the length of the hash behind it.
         (r"x{20,}", "<long>"),
         // A CronJob's Job has the minutes since 1970 in its name. The last digit is the minute of its schedule in any year.

@@ -1,5 +1,7 @@
 //! Draws a graph of owners, and what then happens to it and to the definition of its custom objects.
 
+use std::collections::HashMap;
+
 use serde_json::{Value, json};
 
 use super::dice::{Dice, HOLD};
@@ -33,17 +35,21 @@ impl Vertex {
     }
 }
 
+#[derive(Default)]
 struct Graph {
     vertices: Vec<Vertex>,
     /// Whether the custom objects are namespaced, if there are any.
     custom_scope: Option<bool>,
     /// Every version that the definition has had, since a stored one cannot be dropped.
     versions: Vec<&'static str>,
+    /// The same number for all objects that references have ever connected, by their names.
+    components: HashMap<String, usize>,
+    has_shared_dependent: bool,
 }
 
 pub(super) fn steps(dice: &mut Dice, family: Family) -> Vec<Vec<Action>> {
     let custom_scope = (family == Family::CustomOwners).then(|| dice.chance(75));
-    let mut graph = Graph { vertices: Vec::new(), custom_scope, versions: Vec::new() };
+    let mut graph = Graph { custom_scope, ..Graph::default() };
 
     let mut steps = Vec::new();
     if let Some(is_namespaced) = custom_scope {
@@ -121,7 +127,8 @@ impl Graph {
         dice.sprinkle(&mut metadata, 35, &finalizers);
 
         let candidates = self.vertices.iter().filter(|owner| vertex.is_namespaced || !owner.is_namespaced);
-        let owners = references(dice, &Vec::from_iter(candidates.cloned()));
+        let candidates = Vec::from_iter(candidates.cloned());
+        let owners = self.draw_owners(dice, &vertex, candidates);
         if !owners.is_empty() {
             metadata["ownerReferences"] = owners.into();
         }
@@ -143,16 +150,37 @@ impl Graph {
             _ => {
                 let mut candidates = self.vertices.clone();
                 candidates.push(Vertex { kind: "ConfigMap", name: "missing".to_owned(), is_namespaced: true });
-                let target = dice.pick(&self.vertices).target();
-                Action::patch(&target, json!({ "metadata": { "ownerReferences": references(dice, &candidates) } }))
+                let dependent = dice.pick(&self.vertices);
+                let owners = self.draw_owners(dice, &dependent, candidates);
+                Action::patch(&dependent.target(), json!({ "metadata": { "ownerReferences": owners } }))
             }
         }
     }
-}
 
-/// References to up to two of the candidates.
-fn references(dice: &mut Dice, candidates: &[Vertex]) -> Vec<Value> {
-    let mut left = candidates.to_vec();
-    let count = dice.weighted(&[(0, 1), (1, 6), (2, 3)]).min(left.len());
-    (0..count).map(|_| left.remove(dice.between(0, left.len() - 1)).reference(dice)).collect()
+    /// References to up to two of the candidates. A deletion must not reach an object on two paths, since those would race.
+    fn draw_owners(&mut self, dice: &mut Dice, dependent: &Vertex, mut candidates: Vec<Vertex>) -> Vec<Value> {
+        let count = dice.weighted(&[(0, 2), (1, 5), (2, 4)]);
+        let may_close_cycle = count == 1 && !self.has_shared_dependent;
+        let own = self.component(dependent);
+
+        let mut references = Vec::new();
+        for _ in 0..count {
+            candidates.retain(|owner| may_close_cycle || self.component(owner) != own);
+            if candidates.is_empty() {
+                break;
+            }
+            let owner = dice.pick(&candidates);
+            references.push(owner.reference(dice));
+
+            let joined = self.component(&owner);
+            self.components.values_mut().filter(|it| **it == joined).for_each(|it| *it = own);
+        }
+        self.has_shared_dependent |= references.len() > 1;
+        references
+    }
+
+    fn component(&mut self, vertex: &Vertex) -> usize {
+        let unused = self.components.len();
+        *self.components.entry(vertex.name.clone()).or_insert(unused)
+    }
 }

@@ -48,11 +48,11 @@ pub(super) fn steps(dice: &mut Dice, family: Family) -> Vec<Vec<Action>> {
     let mut steps = Vec::from_iter(Some(story.surroundings()).filter(|actions| !actions.is_empty()));
     steps.push(vec![Action::Create(story.object.clone())]);
     if family == Family::CronJob {
-        steps.push(vec![story.make_due()]);
+        steps.push(story.make_due());
     }
 
     for _ in 0..story.dice.between(1, 4) {
-        steps.push(vec![story.change()]);
+        steps.push(story.change());
     }
     steps.extend(story.ending().into_iter().map(|action| vec![action]));
     steps
@@ -68,7 +68,7 @@ impl<'a> Story<'a> {
         // Several pods of a Job that are evicted at once would make it wait for minutes.
         let has_nodes = match family {
             Family::Job | Family::CronJob => false,
-            Family::DaemonSet => dice.chance(70),
+            Family::DaemonSet => dice.chance(50),
             _ => dice.chance(12),
         };
         Self {
@@ -77,7 +77,7 @@ impl<'a> Story<'a> {
             object: json!({ "kind": family, "metadata": { "name": name }, "spec": spec }),
             has_nodes,
             has_budget: family != Family::CronJob && dice.chance(15),
-            has_refusals: dice.chance(35),
+            has_refusals: !(family == Family::DaemonSet && has_nodes) && dice.chance(35),
             lift: None,
             has_failures: false,
             runs: 0,
@@ -87,6 +87,11 @@ impl<'a> Story<'a> {
 
     fn is_job(&self) -> bool {
         matches!(self.family, Family::Job | Family::CronJob)
+    }
+
+    /// It is a free choice on which node a DaemonSet's rollout stalls, so that is drawn only where the nodes are alike.
+    fn tells_nodes_apart(&self) -> bool {
+        self.family == Family::DaemonSet && self.has_nodes
     }
 
     fn is_replicated(&self) -> bool {
@@ -137,7 +142,7 @@ impl<'a> Story<'a> {
         actions
     }
 
-    fn change(&mut self) -> Action {
+    fn change(&mut self) -> Vec<Action> {
         let [scale, template, setting, pod, schedule] = match self.family {
             Family::Deployment | Family::StatefulSet => [3, 4, 1, 3, 0],
             Family::DaemonSet => [0, 4, 0, 3, 0],
@@ -155,19 +160,21 @@ impl<'a> Story<'a> {
             (Change::Refusal, if self.has_refusals { 4 } else { 0 }),
         ]);
 
-        match change {
+        let action = match change {
             Change::Scale => self.scale(),
             Change::Template => {
                 // A return to an earlier image is a rollback.
-                let image = self.dice.pick(&["v1", "v2", "v2", "v3", UNREADY_IMAGE]);
+                let stalling = if self.tells_nodes_apart() { "v3" } else { UNREADY_IMAGE };
+                let image = self.dice.pick(&["v1", "v2", "v2", "v3", stalling]);
                 self.set_image(image)
             }
             Change::Setting => self.change_setting(),
             Change::Pod => self.befall_pod(),
             Change::Node => self.taint(),
             Change::Refusal => self.lift.take().unwrap_or_else(|| self.refuse()),
-            Change::Schedule => self.make_due(),
-        }
+            Change::Schedule => return self.make_due(),
+        };
+        vec![action]
     }
 
     fn patch_spec(&self, spec: Value) -> Action {
@@ -234,13 +241,16 @@ impl<'a> Story<'a> {
         Action::patch("Node/{ns}-a", json!({ "spec": { "taints": taints } }))
     }
 
-    fn make_due(&mut self) -> Action {
+    fn make_due(&mut self) -> Vec<Action> {
         self.runs += 1;
         if self.runs > 1 {
-            return self.patch_spec(json!({ "schedule": specs::schedule(self.runs) }));
+            // After a new schedule, Kubernetes waits for its next time, unless something else changes too.
+            let touch =
+                Action::patch(&self.target, json!({ "metadata": { "labels": { "run": self.runs.to_string() } } }));
+            return vec![self.patch_spec(json!({ "schedule": specs::schedule(self.runs) })), touch];
         }
         let status = json!({ "status": { "lastScheduleTime": "2025-06-01T00:00:00Z" } });
-        Action::patch(&format!("{}/status", self.target), status)
+        vec![Action::patch(&format!("{}/status", self.target), status)]
     }
 
     /// A quota, the policy or the webhook begins to refuse something that this workload needs.
