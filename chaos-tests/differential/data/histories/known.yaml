@@ -14,6 +14,8 @@
 - detail: '^Pod/.*\.annotations\.kontiki\.io/failed-daemon-pods is "\d+" against null'
   history: '"family":"DaemonSet"'
   reason: A DaemonSet's back-off is kept in its pods, so that it outlasts a leader.
+- detail: '^Job/.*\.annotations\.kontiki\.io/recent-failures is ".*" against null'
+  reason: A Job's back-off is kept in the Job, so that it outlasts a leader.
 
 # Kubernetes has changed since 1.34.
 - detail: '^Job/.*\.status\.startTime is null against "<time>"'
@@ -25,6 +27,9 @@
   history: '"DELETE\.pods"'
   diverges: true
   reason: A Deployment does not count pods as available that their ReplicaSet has given up but cannot delete, and so goes on with its rollout.
+- detail: '^Deployment/.*: \.status\.(conditions\.Available|\w*[rR]eplicas) is '
+  history: '(CREATE|UPDATE)\.replicasets|count/replicasets'
+  reason: A Deployment's counts stay current while its write to a ReplicaSet is refused. Kubernetes then leaves the status as it was.
 - detail: '^PersistentVolumeClaim/.*: Kontiki has more'
   history: '"volumeClaimTemplates":\[\{"metadata":\{[^\]]*(\][^\]]*){0,3}"resourceVersion":"4711"'
   diverges: true
