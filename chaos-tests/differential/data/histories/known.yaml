@@ -34,6 +34,23 @@
   history: '"volumeClaimTemplates":\[\{"metadata":\{[^\]]*(\][^\]]*){0,3}"resourceVersion":"4711"'
   diverges: true
   reason: Kubernetes copies a claim template's resourceVersion, and so can never create the claim.
+- detail: '^ControllerRevision/web<long>-<hash 1>: Kontiki has more, 1 against 0'
+  history: '"kind":"DaemonSet","metadata":\{"name":"web\{247x\}"'
+  diverges: true
+  reason: Kubernetes does not shorten the name of a DaemonSet's revision, and so can never create it.
+- detail: '^(ConfigMap|ClusterRole|Widget|Namespace)/.*: (Kontiki has fewer|\.metadata\.deletionTimestamp is "<time>" against null)'
+  history: '\{"patch":\{"target":"CustomResourceDefinition/.*"served":false.*\{"delete":\{"target":"Widget/\w"(,"cascade":"(Foreground|Background)")?\}\}(,"change_leader")?\]\]\}$'
+  diverges: true
+  reason: Kubernetes keeps the dependents of a deleted owner if they name a version that is no longer served.
+
+# Deletions in the foreground.
+- detail: '^(ConfigMap|ClusterRole|Widget|Namespace)/.*: Kontiki has more'
+  history: '"orphan"\],"name":"[^"]*","ownerReferences".*"cascade":"Foreground"\}\}(,"change_leader")?\]\]\}$'
+  diverges: true
+  reason: A dependent's finalizer orphan also holds when its owner is deleted in the foreground. Kubernetes then deletes what it protects.
+- detail: '^ControllerRevision/.*: Kontiki has fewer, 0 against 1'
+  history: '"target":"StatefulSet/[^"]*","cascade":"Foreground"'
+  reason: Kubernetes creates a revision again for a StatefulSet that is being deleted.
 
 # Without consequence.
 - detail: '^CustomResourceDefinition/.*\.metadata\.deletionGracePeriodSeconds is 0 against null'
