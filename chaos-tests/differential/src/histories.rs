@@ -22,7 +22,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use self::{batch::Sides, history::History, play::Match, state::State};
+use self::{batch::Sides, difference::Failure, history::History, play::Match, state::State};
 pub use self::{draw::Draw, history::Family, report::Report};
 use crate::{
     error::{Error, Result},
@@ -101,18 +101,28 @@ pub fn replay(kontiki: &Path) -> Result<Report> {
 
 fn judge_beside_kubernetes(kontiki: &Path, histories: Vec<History>, shrinks: bool) -> Result<Report> {
     let mut report = judge(kontiki, &Vec::from_iter(histories.into_iter().map(Match::new)), Sides::Both)?;
-    if shrinks && !report.has_passed() {
-        eprintln!("{report}\nshrinking");
-        shrink::shrink(report.examples(), |histories| {
-            let matches = Vec::from_iter(histories.into_iter().map(Match::new));
-            batch::play(kontiki, &matches, Sides::Both, Pace::Fast)?;
-            Ok(matches.iter().map(Match::failure).collect())
-        })?;
+    if !shrinks || report.has_passed() {
+        return Ok(report);
+    }
+
+    eprintln!("{report}\nshrinking");
+    let mut shrunk = Vec::from_iter(report.examples().into_iter().map(|example| example.clone()));
+    shrink::shrink(shrunk.iter_mut().collect(), |histories| {
+        let matches = Vec::from_iter(histories.into_iter().map(Match::new));
+        batch::play(kontiki, &matches, Sides::Both, Pace::Fast)?;
+        Ok(matches.iter().map(Match::failure).collect())
+    })?;
+
+    // A removal can turn a history into a race.
+    let shrunk = Vec::from_iter(shrunk.into_iter().map(|failure| Match::new(failure.history)));
+    for (example, confirmed) in report.examples().into_iter().zip(confirm(kontiki, &shrunk, Sides::Both)?) {
+        if let Some(confirmed) = confirmed {
+            *example = confirmed;
+        }
     }
     Ok(report)
 }
 
-/// A difference counts only if it shows each time that its history is played again, more patiently.
 fn judge(kontiki: &Path, matches: &[Match], sides: Sides) -> Result<Report> {
     if matches.is_empty() {
         return Err(Error::NoHistories);
@@ -120,26 +130,35 @@ fn judge(kontiki: &Path, matches: &[Match], sides: Sides) -> Result<Report> {
     batch::play(kontiki, matches, sides, Pace::Fast)?;
 
     let mut report = Report::default();
+    let mut failures = Vec::new();
+    let mut suspects = Vec::new();
     for played in matches {
         report.count(&played.verdict.lock());
+        if let Some(failure) = played.failure() {
+            let states = if sides == Sides::Kontiki { played.expected.lock().clone() } else { Vec::new() };
+            suspects.push(Match::recorded(failure.history.clone(), states));
+            failures.push(failure);
+        }
     }
 
-    let suspects = Vec::from_iter(matches.iter().filter_map(|played| Some((played, played.failure()?))));
-    let repetitions = if suspects.len() > REPEATED_SUSPECTS_MAX { 1 } else { REPETITIONS };
-    let mut repeated = Vec::new();
-    for (played, failure) in &suspects {
-        let states = if sides == Sides::Kontiki { played.expected.lock().clone() } else { Vec::new() };
-        repeated.extend((0..repetitions).map(|_| Match::recorded(failure.history.clone(), states.clone())));
-    }
-    batch::play(kontiki, &repeated, sides, Pace::Patient)?;
-
-    for ((_, first), again) in suspects.into_iter().zip(repeated.chunks(repetitions)) {
-        match again.iter().map(Match::failure).collect::<Option<Vec<_>>>().and_then(|mut all| all.pop()) {
+    for (first, confirmed) in failures.into_iter().zip(confirm(kontiki, &suspects, sides)?) {
+        match confirmed {
             Some(confirmed) => report.add_confirmed(confirmed),
             None => report.add_transient(first),
         }
     }
     Ok(report)
+}
+
+/// Plays copies of each suspect patiently, and returns its failure if all of them have one.
+fn confirm(kontiki: &Path, suspects: &[Match], sides: Sides) -> Result<Vec<Option<Failure>>> {
+    let repetitions = if suspects.len() > REPEATED_SUSPECTS_MAX { 1 } else { REPETITIONS };
+    let copies = suspects.iter().flat_map(|suspect| vec![suspect; repetitions]);
+    let copies = Vec::from_iter(copies.map(|it| Match::recorded(it.history.clone(), it.expected.lock().clone())));
+    batch::play(kontiki, &copies, sides, Pace::Patient)?;
+
+    let failure = |copies: &[Match]| copies.iter().map(Match::failure).collect::<Option<Vec<_>>>()?.pop();
+    Ok(copies.chunks(repetitions).map(failure).collect())
 }
 
 #[cfg(test)]

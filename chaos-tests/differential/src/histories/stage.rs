@@ -34,6 +34,8 @@ const WORKERS: usize = 6;
 const BARRIER: &str = "/apis/apps/v1/namespaces/default/replicasets/barrier";
 /// The control plane is calm only if all histories together have at most so many changes in this time.
 const CALM: (usize, Duration) = (3, Duration::from_millis(150));
+/// A control plane that is not calm within a deadline gets another one, if it has made more changes than this.
+const PROGRESS_MIN: usize = 100;
 
 pub(super) enum Task {
     /// Perform the step with this index.
@@ -54,7 +56,7 @@ pub(super) struct Stage<'a> {
     has_tasks: Condvar,
     /// The number of tasks that wait or run.
     unfinished: AtomicUsize,
-    /// The number of changes in all histories.
+    /// The number of changes in all histories that have not been stopped.
     changes: AtomicUsize,
     observed_barrier: AtomicU64,
     is_over: AtomicBool,
@@ -114,6 +116,17 @@ impl<'a> Stage<'a> {
 
     /// Returns a moment at which the controllers and the kubelet had reacted to everything, and their writes had arrived.
     pub(super) fn wait_for_calm(&self, plane: &mut ControlPlane) -> Result<Instant> {
+        loop {
+            let before = self.changes.load(SeqCst);
+            match self.look_for_calm(plane) {
+                // It is slow, not stuck. That ends, since each history is stopped after so many changes.
+                Err(Error::Timeout { .. }) if self.changes.load(SeqCst) - before > PROGRESS_MIN => {}
+                result => return result,
+            }
+        }
+    }
+
+    fn look_for_calm(&self, plane: &mut ControlPlane) -> Result<Instant> {
         let mut moment = Instant::now();
         plane.api.connect().wait_until("the controllers to finish their work", |_| {
             if let Some(error) = self.error.lock().take() {
@@ -184,10 +197,11 @@ impl<'a> Stage<'a> {
 
         let mut mirror = self.mirrors[history].lock();
         mirror.apply(object, is_deleted);
-        self.changes.fetch_add(1, SeqCst);
         if mirror.is_stopped {
             return;
         }
+
+        self.changes.fetch_add(1, SeqCst);
         if mirror.is_restless() {
             mirror.is_stopped = true;
             self.assign(history, Task::Stop);
