@@ -31,10 +31,12 @@ pub(super) fn check(kind: &Kind, object: &Object, errors: &mut Errors) {
 }
 
 /// What is wrong with a `generateName`, which may end with a dash where a name may not.
+///
+/// As in Kubernetes, the character before that dash is not checked either, so the longest name with a dash is a valid prefix.
 fn prefix_problems(kind: &Kind, prefix: &str) -> Vec<String> {
     let name = match prefix.strip_suffix('-') {
         None | Some("") => prefix.to_owned(),
-        Some(start) => format!("{start}a"),
+        Some(start) => format!("{}a", &start[..start.floor_char_boundary(start.len() - 1)]),
     };
     if matches!(kind.group, "apiextensions.k8s.io" | "apiregistration.k8s.io") {
         return vec!["may not be set, because the name follows from the spec".to_owned()];
@@ -144,4 +146,17 @@ pub(super) fn check_update(kind: &Kind, new: &Object, old: &Object, errors: &mut
         }
     }
     check_ratcheted(new, old, |object, errors| check_common(kind, object, &path, errors), errors);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_longest_name_with_a_dash_is_a_valid_prefix() {
+        let pod = crate::kind::lookup("", "v1", "pods").unwrap();
+        for (length, is_valid) in [(1, true), (253, true), (254, false)] {
+            assert_eq!(prefix_problems(pod, &("a".repeat(length) + "-")).is_empty(), is_valid, "{length}");
+        }
+    }
 }

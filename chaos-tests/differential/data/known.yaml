@@ -14,7 +14,7 @@
   detail: 'against 500 (failed to create .*(omits all key fields|duplicate entries)|.*convert CR to an invalid group/version|.*does not contain declared merge key)'
   reason: Kubernetes fails with an internal error on a patch, mostly for a list item without a key, which it accepts in an update.
 - classes: [laxer]
-  detail: '^\w+: 200 without a change against|spec\.resources\.claims: Forbidden|^resourceclaimtemplates: .*spec\.metadata\.(finalizers|ownerReferences): Forbidden'
+  detail: '^\w+: 200 without a change against|spec\.resources\.claims: Forbidden|^resourceclaimtemplates: .*spec\.metadata\.(finalizers|ownerReferences|managedFields): Forbidden'
   reason: Kubernetes judges fields that it would then drop, and tells an empty list from none. Nothing of that is stored here.
 - classes: [laxer]
   detail: 'against 403 .*node "\S+" is not allowed to modify taints'

@@ -270,5 +270,5 @@ fn the_longest_name_gives_a_valid_prefix_for_pods() {
     let given = replica_set(1, "").replace("name: web", &format!("name: {name}"));
     let plan = plan_for(&caches(&given), &CONTROLLER, &format!("replicasets a/{name}"));
     let Action::Create { body, .. } = &plan.requests().next().unwrap().action else { panic!("{plan}") };
-    assert_eq!(body["metadata"]["generateName"], name);
+    assert_eq!(body["metadata"]["generateName"], name + "-");
 }

@@ -1,7 +1,6 @@
 //! Adopts, releases, creates and deletes pods, with upstream's Events.
 
 use apimachinery::codec::json;
-use apimachinery::names::SUBDOMAIN_MAX;
 use apimachinery::selector::LabelSelector;
 use apimachinery::stored::StoredObject;
 use apimachinery::view::meta::v1::OwnerReference;
@@ -163,10 +162,7 @@ impl Owner<'_> {
     }
 
     /// A pod of a template.
-    pub(crate) fn pod(&self, template: PodTemplateSpec, mut base: String, name: String) -> Pod {
-        // An owner with the longest possible name leaves no room for a dash.
-        base.truncate(base.floor_char_boundary(SUBDOMAIN_MAX));
-
+    pub(crate) fn pod(&self, template: PodTemplateSpec, base: String, name: String) -> Pod {
         let shape = template.metadata.unwrap_or_default();
         Pod {
             metadata: ObjectMeta {
