@@ -12,8 +12,8 @@ const BURST: usize = 500;
 
 /// Creates the missing pods of these ordinals, from the lowest up.
 ///
-/// The pods that have their claims come first, so no refused claim holds them up. The others need them: a pod that was refused has
-/// its claims by the next plan, and then keeps further claims from being made in vain.
+/// No refused claim holds up the pods that have their claims. Beyond the first batch, the others need them: a pod that was refused
+/// has its claims by the next plan, and then keeps further claims from being made in vain.
 pub(super) fn fill(plan: &mut Plan, set: &Set<'_>, ordinals: Range<i64>, burst: &mut Burst) {
     // There may be two billion of them.
     let ordinals = ordinals.take(set.view.pods.len() + set.claims.len() + BURST);
@@ -24,12 +24,25 @@ pub(super) fn fill(plan: &mut Plan, set: &Set<'_>, ordinals: Range<i64>, burst: 
     with_claims.truncate(BURST);
     without_claims.truncate(BURST - with_claims.len());
 
-    // Upstream's slow start counts the pods that exist, too: its batches are the ordinals 0, 1 to 2, 3 to 6 and so on.
-    let batch_of = |ordinal: &i64| (ordinal - set.range.start + 1).ilog2();
-    for batch in with_claims.chunk_by(|left, right| batch_of(left) == batch_of(right)) {
+    let first_batch = with_claims.iter().chain(&without_claims).map(|ordinal| batch_of(set, *ordinal)).min();
+    let (first, later): (Vec<_>, Vec<_>) =
+        without_claims.into_iter().partition(|ordinal| Some(batch_of(set, *ordinal)) == first_batch);
+    plan.together([create_in_batches(set, &with_claims, burst), create_in_batches(set, &first, burst)]);
+    plan.together([create_in_batches(set, &later, burst)]);
+}
+
+/// Upstream's slow start counts the pods that exist, too: its batches are the ordinals 0, 1 to 2, 3 to 6 and so on.
+fn batch_of(set: &Set<'_>, ordinal: i64) -> u32 {
+    (ordinal - set.range.start + 1).ilog2()
+}
+
+/// Each batch needs the ones before it.
+fn create_in_batches(set: &Set<'_>, ordinals: &[i64], burst: &mut Burst) -> Plan {
+    let mut plan = Plan::default();
+    for batch in ordinals.chunk_by(|left, right| batch_of(set, *left) == batch_of(set, *right)) {
         plan.together(batch.iter().map(|ordinal| create(set, *ordinal, burst)));
     }
-    plan.slow_start(without_claims.iter().map(|ordinal| create(set, *ordinal, burst)));
+    plan
 }
 
 /// A pod needs its own claims, but not their owners.

@@ -43,6 +43,13 @@ fn a_refused_pod_does_not_stop_those_of_its_batch() {
 }
 
 #[test]
+fn a_refusal_does_not_stop_the_new_claims_of_its_batch() {
+    let grown = parallel(4, "") + &running(0, "v1") + &claim(0, "");
+    assert_eq!(despite("a/data-web-1", &grown), "create data-web-2, create web-2");
+    assert_eq!(despite("pods a/web-1", &(grown + &claim(1, ""))), "create data-web-2, create web-2");
+}
+
+#[test]
 fn the_pods_of_a_parallel_set_are_tended_independently() {
     let unlabelled = running(0, "v1").replace("statefulset.kubernetes.io/pod-name: web-0, ", "");
     let pods = unlabelled + &pod(1, "v1", "status: {phase: Failed}") + &running(3, "v1");
