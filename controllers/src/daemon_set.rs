@@ -119,7 +119,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
 }
 
 impl Moves<'_> {
-    /// A new pod needs only the deletions on its own node, so that failed pods cannot pile up.
+    /// A new pod needs only the deletions on its own node, so that failed pods cannot pile up. A surge has room for a second pod.
     fn add_to(mut self, plan: &mut Plan, facts: &Facts<'_>) {
         let mut by_node: BTreeMap<&str, Plan> = BTreeMap::new();
         self.delete.truncate(BURST);
@@ -134,9 +134,10 @@ impl Moves<'_> {
         self.create.truncate(BURST);
         let mut others = Vec::new();
         for (create, request) in self.create.iter().zip(template::creations(facts, &self.create)) {
+            let has_room = facts.may_surge() && facts.pods_on(&create.node).len() < 2;
             match by_node.get_mut(&*create.node) {
-                Some(deletions) => deletions.request(request),
-                None => others.push(request),
+                Some(deletions) if !has_room => deletions.request(request),
+                _ => others.push(request),
             }
         }
 

@@ -21,6 +21,16 @@ fn a_refused_deletion_stops_only_the_replacement_on_its_node() {
 }
 
 #[test]
+fn a_surge_has_room_beside_one_failed_pod_that_cannot_be_deleted() {
+    let surging = set("updateStrategy: {type: RollingUpdate, rollingUpdate: {maxSurge: 1, maxUnavailable: 0}}", "");
+    let one_failed = surging + &present() + &node("n1", "") + &pod("p", "n1", "new", "", "phase: Failed");
+    assert!(despite("delete pods", &one_failed).contains("create pods"));
+
+    let two_failed = one_failed + &pod("q", "n1", "new", "", "phase: Failed");
+    assert!(!despite("delete pods", &two_failed).contains("create pods"));
+}
+
+#[test]
 fn pods_releases_and_the_history_do_not_need_each_other() {
     let relabelled = pod("p", "n1", "new", "", READY).replace("app: log", "app: web");
     let history = present() + &revision("old", 1, &TEMPLATE.replace("i:2", "i:1"));
