@@ -24,6 +24,7 @@ use crate::shared::pod_control::{Claim, Owner, patch_metadata, reassign, wake_ad
 use crate::shared::wall_clock;
 
 mod backoff;
+mod conditions;
 mod facts;
 mod failure_policy;
 mod indexes;
@@ -35,9 +36,9 @@ mod pods;
 mod status;
 mod tracking;
 
+pub(crate) use conditions::finished;
 use facts::Facts;
 pub use pods::JobPod;
-pub(crate) use status::finished;
 
 const API_VERSION: &str = "batch/v1";
 const KIND: &str = "Job";
@@ -85,7 +86,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
     if spec.managed_by.as_deref().is_some_and(|manager| manager != MANAGER) {
         return plan;
     }
-    if status::is_finished(&status) {
+    if finished(&status).is_some() {
         return Plan::of(view.pods.iter().filter(|pod| controls(job, pod)).map(untrack));
     }
 

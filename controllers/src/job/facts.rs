@@ -7,6 +7,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::{Job, JobSpec, JobStatus};
 
 use super::View;
+use super::conditions::announced;
 use super::failure_policy::{Meaning, counts, meaning};
 use super::indexes::Indexes;
 use super::pods::JobPod;
@@ -106,11 +107,15 @@ impl<'a> Facts<'a> {
         self.spec.suspend == Some(true)
     }
 
-    /// When it began to run for this time, be it now. The server lets nobody move the time of one that is not suspended, so
-    /// that of a suspended one is taken away; its deadline counts from when it goes on.
+    /// Whether it needs no more successes. Without a number of completions, one is enough.
+    pub(super) fn has_enough_successes(&self) -> bool {
+        self.succeeded >= self.spec.completions.unwrap_or(1)
+    }
+
+    /// When it began to run, be it now.
     pub(super) fn started(&self) -> Option<Timestamp> {
         let before = self.status.start_time.as_ref().map(|time| time.0);
-        if self.is_suspended() { None } else { before.or(Some(self.now)) }
+        if self.is_suspended() { before } else { before.or(Some(self.now)) }
     }
 
     /// How much of `activeDeadlineSeconds` is left: zero when it is over.
@@ -147,7 +152,12 @@ impl<'a> Indexed<'a> {
         let succeeded = before.with(of(&|pod| pod.has_succeeded() && !given_up.contains(pod.uid())));
         let mut indexed = Self { completions, before, succeeded, failed: None, replaced: BTreeMap::new() };
         let Some(limit) = spec.backoff_limit_per_index else { return indexed };
-        let failed = parse(&status.failed_indexes).with(of(&|pod| is_given_up(job, pod, limit)));
+
+        // A pod that is stopped for its Job's outcome says nothing about its index.
+        let has_outcome = announced(status).is_some();
+        let fails_index = |pod: &JobPod<'_>| is_given_up(job, pod, limit) && !(has_outcome && pod.is_leaving());
+        let failed = parse(&status.failed_indexes).with(of(&fails_index));
+
         let active: BTreeSet<i32> = pods.iter().filter(|pod| pod.is_active()).filter_map(|pod| pod.index()).collect();
         for (index, pod) in tracked.into_iter().filter(|(_, pod)| pod.has_failed(job)) {
             if indexed.succeeded.has(index) || failed.has(index) || active.contains(&index) {

@@ -2,13 +2,10 @@
 
 use k8s_openapi::api::batch::v1::JobStatus;
 
+use super::conditions::{self, SUCCESS_CRITERIA_MET};
 use super::facts::{Facts, Indexed};
 use super::failure_policy::{Meaning, meaning};
 use super::indexes::Indexes;
-use super::status::condition;
-
-/// Announced before pods are let go, declared after.
-pub(super) const ANNOUNCED: [(&str, bool); 2] = [("SuccessCriteriaMet", true), ("FailureTarget", false)];
 
 /// An end.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,10 +34,11 @@ pub(super) fn decide(facts: &Facts<'_>) -> Option<Outcome> {
 }
 
 fn announced(status: &JobStatus) -> Option<Outcome> {
-    ANNOUNCED.iter().find_map(|(kind, succeeded)| {
-        let found = condition(status, kind).filter(|found| found.status == "True")?;
-        let (reason, message) = (found.reason.clone().unwrap_or_default(), found.message.clone().unwrap_or_default());
-        Some(Outcome { succeeded: *succeeded, reason, message })
+    let found = conditions::announced(status)?;
+    Some(Outcome {
+        succeeded: found.type_ == SUCCESS_CRITERIA_MET,
+        reason: found.reason.clone().unwrap_or_default(),
+        message: found.message.clone().unwrap_or_default(),
     })
 }
 
@@ -100,10 +98,9 @@ fn by_success_policy(facts: &Facts<'_>, indexed: &Indexed<'_>) -> Option<Outcome
     Outcome::success("SuccessPolicy", format!("Matched rules at index {met}"))
 }
 
-/// The end of a Job whose pods have all come to theirs. Without a number of completions, one success is enough.
+/// The end of a Job whose pods have all come to theirs.
 pub(super) fn completed(facts: &Facts<'_>) -> Option<Outcome> {
-    let enough = facts.succeeded >= facts.spec.completions.unwrap_or(1);
-    if enough && facts.active.is_empty() {
+    if facts.has_enough_successes() && facts.active.is_empty() {
         return Outcome::success("CompletionsReached", "Reached expected number of succeeded pods");
     }
     None

@@ -8,6 +8,7 @@ use kube::ResourceExt as _;
 use serde_json::json;
 
 use super::backoff::{ANNOTATION, Streak};
+use super::conditions::{COMPLETE, FAILED, FAILURE_TARGET, SUCCESS_CRITERIA_MET};
 use super::facts::Facts;
 use super::outcome::Outcome;
 use super::owner;
@@ -16,23 +17,7 @@ use crate::framework::plan::merge_diff::between;
 use crate::framework::plan::{Action, Plan, PlannedRequest, normal, warning};
 use crate::meta::size;
 
-const COMPLETE: &str = "Complete";
-const FAILED: &str = "Failed";
 const SUSPENDED: &str = "Suspended";
-
-/// Whether the status declares an end.
-pub(crate) fn is_finished(status: &JobStatus) -> bool {
-    finished(status).is_some()
-}
-
-/// The condition that declares an end.
-pub(crate) fn finished(status: &JobStatus) -> Option<&JobCondition> {
-    [COMPLETE, FAILED].iter().find_map(|kind| condition(status, kind).filter(|found| found.status == "True"))
-}
-
-pub(super) fn condition<'a>(status: &'a JobStatus, kind: &str) -> Option<&'a JobCondition> {
-    status.conditions.iter().flatten().find(|condition| condition.type_ == kind)
-}
 
 /// Adds the patch of the status when something differs. It holds at the revision that was read only, since numbers are
 /// added to those that are there.
@@ -91,7 +76,13 @@ fn conclude(
         if facts.job.metadata.deletion_timestamp.is_some() {
             return None;
         }
+        // Suspending a Job that needs no more successes stops its last pods, and so completes it.
+        if facts.is_suspended() && facts.has_enough_successes() {
+            return None;
+        }
         return if facts.is_suspended() {
+            // The deadline will count from when it is resumed, but the start time can only be changed until then.
+            after.start_time = None;
             let changed = set(after, SUSPENDED, "True", ("JobSuspended", "Job suspended"), facts.now);
             changed.then(|| normal(&about, "Suspended", "Job suspended"))
         } else {
@@ -100,7 +91,7 @@ fn conclude(
         };
     };
     let (announcement, declaration) =
-        if outcome.succeeded { ("SuccessCriteriaMet", COMPLETE) } else { ("FailureTarget", FAILED) };
+        if outcome.succeeded { (SUCCESS_CRITERIA_MET, COMPLETE) } else { (FAILURE_TARGET, FAILED) };
     let why = (outcome.reason.as_str(), outcome.message.as_str());
     set(after, announcement, "True", why, facts.now);
     let quiet = facts.active.is_empty() && facts.terminating() == 0;

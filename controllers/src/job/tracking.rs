@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::batch::v1::UncountedTerminatedPods;
 
+use super::conditions::{SUCCESS_CRITERIA_MET, announced};
 use super::facts::Facts;
 use super::failure_policy::counts;
 use super::outcome::Outcome;
 use super::pods::JobPod;
-use super::status::condition;
 use crate::meta::size;
 
 /// As upstream: the identities take less than 20 KB of a status, and a large Job does not starve small ones.
@@ -73,7 +73,7 @@ pub(super) fn track<'a>(facts: &Facts<'a>, outcome: Option<&Outcome>) -> Trackin
 
 /// A pod that is stopped because its Job has failed is a failure. One that is stopped because its Job has succeeded is none.
 fn is_failure(facts: &Facts<'_>, outcome: Option<&Outcome>, pod: &JobPod<'_>) -> bool {
-    let has_succeeded = condition(facts.status, "SuccessCriteriaMet").is_some_and(|met| met.status == "True");
+    let has_succeeded = announced(facts.status).is_some_and(|outcome| outcome.type_ == SUCCESS_CRITERIA_MET);
     if has_succeeded && pod.is_leaving() {
         return false;
     }

@@ -2,7 +2,8 @@
 
 use expect_test::expect;
 
-use super::{STARTED, TRACKED, check, exit, job, pod};
+use super::{CONTROLLER, STARTED, TRACKED, check, exit, job, pod};
+use crate::testing::{caches, plan_for};
 
 const ONE: &str = "completions: 1, parallelism: 1, backoffLimit: 4";
 
@@ -47,6 +48,17 @@ fn without_a_number_of_completions_one_success_is_enough_when_all_have_ended() {
           say Normal Completed on sum: Job completed
     "#]],
     );
+}
+
+#[test]
+fn a_job_that_is_suspended_while_it_ends_keeps_its_start_time_and_is_not_called_suspended() {
+    for progress in ["succeeded: 1", "conditions: [{type: FailureTarget, status: 'True'}]"] {
+        let given = job("parallelism: 2, suspend: true", &format!("active: 1, {progress}, {STARTED}"))
+            + &pod("p", "Running", TRACKED, "");
+        let plan = plan_for(&caches(&given), &CONTROLLER, "jobs a/sum").to_string();
+        assert!(plan.contains("delete pods a/p"), "{plan}");
+        assert!(!plan.contains("startTime") && !plan.contains("Suspended"), "{plan}");
+    }
 }
 
 #[test]

@@ -175,6 +175,19 @@ fn a_pod_that_is_stopped_by_its_jobs_success_is_no_failure() {
 }
 
 #[test]
+fn a_pod_that_is_stopped_by_its_jobs_outcome_fails_no_index() {
+    let spec = format!("{THREE}, backoffLimitPerIndex: 0");
+    let stopped = pod("b", "Failed", &format!("{TRACKED}, {DELETED}, {}", of_index(0, "")), &exit(137, "09:59"));
+    for (condition, fails_index) in [("FailureTarget", false), ("SuccessCriteriaMet", false), ("Other", true)] {
+        let status = format!("failedIndexes: '1', conditions: [{{type: {condition}, status: 'True'}}], {STARTED}");
+        let caches = testing::caches(&(job(&spec, &status) + &stopped));
+        let plan = testing::plan_for(&caches, &super::CONTROLLER, "jobs a/sum").to_string();
+        assert_eq!(plan.contains("failedIndexes"), fails_index, "{plan}");
+        assert!(plan.contains("patch pods a/b"), "{plan}");
+    }
+}
+
+#[test]
 fn a_shortened_job_counts_no_removed_index() {
     let running = pod("a", "Running", &format!("{TRACKED}, {}", of_index(0, "")), "");
     let status = format!("active: 1, succeeded: 1, completedIndexes: '1', {STARTED}");
