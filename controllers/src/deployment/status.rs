@@ -191,7 +191,8 @@ fn progress(
         None => format!("Deployment {:?}", meta::name(view.deployment)),
     };
     // Once complete, a lost pod is the replica set's business and no new rollout.
-    if after.replicas == after.updated_replicas && reason == Some(NEW_AVAILABLE) {
+    let is_outdated = reason == Some(NEW_AVAILABLE) && has_unreported_revision(view, sets);
+    if after.replicas == after.updated_replicas && reason == Some(NEW_AVAILABLE) && !is_outdated {
         return;
     }
     if complete(view, after) {
@@ -200,7 +201,7 @@ fn progress(
     if moved(before, after) {
         return conditions.renew(PROGRESSING, "True", "ReplicaSetUpdated", &format!("{what} is progressing."));
     }
-    let Some(present) = present else {
+    let Some(present) = present.filter(|_| !is_outdated) else {
         if let Some(new) = sets.new {
             let message = format!("Found new replica set {:?}", name(new));
             conditions.set(PROGRESSING, "True", "FoundNewReplicaSet", &message);
@@ -215,6 +216,12 @@ fn progress(
         Ok(left) if !left.is_zero() => plan.wake(left + Duration::from_secs(1)),
         _ => conditions.set(PROGRESSING, "False", TIMED_OUT, &format!("{what} has timed out progressing.")),
     }
+}
+
+/// Whether a rollout has begun since the status was written: by a rollback, or by a leader that was lost in the middle of its plan.
+fn has_unreported_revision(view: &View<'_>, sets: &Sets<'_>) -> bool {
+    let reported = view.deployment.annotations().get(REVISION).and_then(|text| text.parse::<i64>().ok());
+    reported.zip(sets.new).is_some_and(|(reported, new)| reported < annotations::revision(new))
 }
 
 fn moved(before: &DeploymentStatus, after: &DeploymentStatus) -> bool {

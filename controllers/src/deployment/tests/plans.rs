@@ -101,6 +101,20 @@ fn a_rollout_whose_scaling_is_refused_reaches_its_deadline() {
 }
 
 #[test]
+fn a_new_revision_is_not_taken_for_the_completed_one() {
+    let mut deployment = deployment(1);
+    deployment["status"]["conditions"] = progressing("True", "NewReplicaSetAvailable");
+    let mut without_pods = replica_set("new", 2, 1);
+    without_pods["status"] = json!({"replicas": 0});
+
+    deployment["metadata"]["annotations"] = json!({REVISION: "1"});
+    check(&plan(&[&deployment, &without_pods], None).to_string(), "FoundNewReplicaSet", &["NewReplicaSetAvailable"]);
+
+    deployment["metadata"]["annotations"] = json!({REVISION: "2"});
+    check(&plan(&[&deployment, &without_pods], None).to_string(), "NewReplicaSetAvailable", &["FoundNewReplicaSet"]);
+}
+
+#[test]
 fn a_refused_release_or_clean_up_stops_nothing() {
     let mut deployment = deployment(2);
     deployment["spec"]["revisionHistoryLimit"] = 0.into();
