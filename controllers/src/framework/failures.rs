@@ -2,26 +2,34 @@
 
 use client::Resource;
 
+/// The cause with which the server refuses a creation in a namespace that is being deleted.
+const NAMESPACE_TERMINATING: &str = "NamespaceTerminating";
+
 /// Why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub(crate) struct Failure {
-    /// In CamelCase: the server's reason, `Unconfirmed` for a precondition, or `CreateBackOff` if the runtime has held it back.
+    /// In CamelCase: the server's reason or cause, `Unconfirmed` for a precondition, or `CreateBackOff` if the runtime has held it back.
     pub(crate) reason: String,
     /// For people.
     pub(crate) message: String,
 }
 
 impl Failure {
-    /// Whether it only says that the plan was made from an outdated cache. No status reports that.
+    /// Whether it only says that the plan was overtaken by a change, or by its namespace's deletion. No status reports that.
     pub(crate) fn is_race(&self) -> bool {
-        matches!(self.reason.as_str(), "Conflict" | "Unconfirmed")
+        matches!(self.reason.as_str(), "Conflict" | "Unconfirmed" | NAMESPACE_TERMINATING)
     }
 }
 
 impl From<kube::Error> for Failure {
     fn from(error: kube::Error) -> Self {
         match error {
+            kube::Error::Api(status)
+                if status.details.iter().flat_map(|it| &it.causes).any(|it| it.reason == NAMESPACE_TERMINATING) =>
+            {
+                Self { reason: NAMESPACE_TERMINATING.to_owned(), message: status.message.clone() }
+            }
             // A webhook need not give a reason for its denial.
             kube::Error::Api(status) if status.reason.is_empty() && matches!(status.code, 400 | 403) => {
                 Self { reason: "Forbidden".to_owned(), message: status.message.clone() }
@@ -72,5 +80,25 @@ impl Failures {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::framework::caches::resources::PODS;
+
+    #[test]
+    fn a_refusal_is_reported_unless_the_namespace_is_being_deleted() {
+        for (cause, is_reported) in [("FieldValueForbidden", true), ("NamespaceTerminating", false)] {
+            let status = json!({"code": 403, "reason": "Forbidden", "details": {"causes": [{"reason": cause}]}});
+            let error = kube::Error::Api(serde_json::from_value(status).unwrap());
+
+            let mut failures = Failures::default();
+            failures.add(Some((Verb::Create, PODS)), error.into());
+            assert_eq!(failures.of(Verb::Create, &PODS).is_some(), is_reported, "{cause}");
+        }
     }
 }

@@ -184,8 +184,7 @@ async fn send_and_record(
     let outcome = send(acting, planned.action).await;
     match (&outcome, planned.on_success, planned.on_failure) {
         (Ok(_), Some(event), _) => recorder.record(event),
-        // The object has changed, so the controller decides again.
-        (Err(Failed { failure, .. }), ..) if failure.reason == "Conflict" => {}
+        (Err(Failed { failure, .. }), ..) if failure.is_race() => {}
         (Err(Failed { failure, .. }), _, Some(event)) => {
             let message = format!("{}{}", event.message, failure.message);
             recorder.record(Event { message, ..event });
