@@ -103,7 +103,7 @@ fn details(ours: &State, theirs: &State) -> Vec<String> {
     }
     details.extend(in_fields);
 
-    if ours.writes > WRITES_FACTOR * theirs.writes + WRITES_SLACK {
+    if ours.writes > WRITES_FACTOR * theirs.writes + WRITES_SLACK + ours.excused_writes {
         details.push(format!("the number of writes is {} against {}", ours.writes, theirs.writes));
     }
     details

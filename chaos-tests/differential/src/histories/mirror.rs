@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, HashMap},
     sync::LazyLock,
+    time::{Duration, Instant},
 };
 
 use regex::Regex;
@@ -19,6 +20,11 @@ pub(super) const NUDGE_LABEL: &str = "nudged";
 
 /// A step that causes more writes than this does not come to rest. A rollout needs about a quarter.
 const WRITES_MAX: usize = 400;
+
+/// The end of the name of a node that never exists.
+pub(super) const MISSING_NODE: &str = "-missing";
+/// A pod on that node is rightly replaced if it has lasted so long, and that may cost so many writes.
+const REPLACEMENT: (Duration, usize) = (Duration::from_secs(30), 15);
 
 /// The labels with the hash of a pod template.
 const HASH_LABELS: [&str; 3] = ["pod-template-hash", "controller.kubernetes.io/hash", "controller-revision-hash"];
@@ -43,6 +49,10 @@ pub(super) struct Mirror {
     pub(super) responses: Vec<u16>,
     /// The number of changes since the current step began.
     pub(super) writes: usize,
+    /// How many of them are due to the time that the step has lasted, which differs between the sides.
+    pub(super) excused_writes: usize,
+    /// When each pod on the missing node appeared.
+    stranded_since: HashMap<String, Instant>,
     /// The `resourceVersion` of each pod at which the kubelet has last acted on it.
     pub(super) tended: HashMap<String, Value>,
     pub(super) awaits_kubelet: bool,
@@ -56,7 +66,7 @@ impl Mirror {
     }
 
     pub(super) fn is_restless(&self) -> bool {
-        self.writes > WRITES_MAX
+        self.writes > WRITES_MAX + self.excused_writes
     }
 
     pub(super) fn apply(&mut self, mut object: Value, is_deleted: bool) {
@@ -77,6 +87,13 @@ impl Mirror {
         }
 
         let uid = text(&metadata["uid"]).to_owned();
+        if text(&object["spec"]["nodeName"]).ends_with(MISSING_NODE) {
+            let since = self.stranded_since.entry(uid.clone()).or_insert_with(Instant::now);
+            if is_deleted && since.elapsed() >= REPLACEMENT.0 {
+                self.excused_writes += REPLACEMENT.1;
+            }
+        }
+
         let nudges = &metadata["labels"][NUDGE_LABEL];
         let is_nudge = self.objects.remove(&uid).is_some_and(|old| old["metadata"]["labels"][NUDGE_LABEL] != *nudges);
         self.writes += usize::from(!is_nudge);
@@ -119,5 +136,26 @@ impl Mirror {
         let metadata = &object["metadata"];
         let collection = self.kind(text(&object["kind"])).collection(metadata["namespace"].as_str());
         format!("{collection}/{}", text(&metadata["name"]))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_slow_replacement_of_pods_on_the_missing_node_is_rest() {
+        for (lifetime, is_restless) in [(Duration::ZERO, true), (REPLACEMENT.0, false)] {
+            let mut mirror = Mirror::new(1);
+            for uid in (0..WRITES_MAX).map(|number| number.to_string()) {
+                let pod = json!({ "kind": "Pod", "metadata": { "uid": uid }, "spec": { "nodeName": MISSING_NODE } });
+                mirror.apply(pod.clone(), false);
+                mirror.stranded_since.insert(uid, Instant::now().checked_sub(lifetime).unwrap());
+                mirror.apply(pod, true);
+            }
+            assert_eq!(mirror.is_restless(), is_restless);
+        }
     }
 }

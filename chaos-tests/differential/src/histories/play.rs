@@ -208,6 +208,7 @@ fn begin_steps(stage: &Stage, matches: &[&Match], progress: &mut [Progress]) -> 
     for (index, step, progress) in ready.take(STEPS_AT_ONCE) {
         let mut mirror = stage.mirrors[index].lock();
         mirror.writes = 0;
+        mirror.excused_writes = 0;
         mirror.responses.clear();
 
         stage.assign(index, Task::Step(step));

@@ -37,6 +37,9 @@ pub(super) struct State {
     pub(super) responses: Vec<u16>,
     /// The number of changes that the step has caused, including its own and the kubelet's.
     pub(super) writes: usize,
+    /// See [`Mirror::excused_writes`].
+    #[serde(skip)]
+    pub(super) excused_writes: usize,
     /// The history was stopped for its number of writes.
     pub(super) is_restless: bool,
 }
@@ -62,7 +65,13 @@ impl State {
             objects.entry(key).or_default().push(object);
         }
         objects.values_mut().for_each(|alike| alike.sort_by_cached_key(Value::to_string));
-        Ok(Self { objects, responses: mirror.responses.clone(), writes: mirror.writes, is_restless: false })
+        Ok(Self {
+            objects,
+            responses: mirror.responses.clone(),
+            writes: mirror.writes,
+            excused_writes: mirror.excused_writes,
+            is_restless: false,
+        })
     }
 }
 

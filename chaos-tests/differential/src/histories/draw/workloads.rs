@@ -10,6 +10,7 @@ use crate::histories::{
     guards::{POLICY_LABEL, WEBHOOK_LABEL},
     history::{Action, Family, Fate, NAMESPACE},
     kubelet::{self, FAILING_IMAGE, UNREADY_IMAGE},
+    mirror::MISSING_NODE,
 };
 
 const OWN_NAMESPACE: &str = "Namespace/{ns}";
@@ -63,7 +64,11 @@ impl<'a> Story<'a> {
         let longest =
             if matches!(family, Family::Deployment | Family::ReplicaSet | Family::DaemonSet) { 247 } else { 49 };
         let name = if dice.chance(5) { format!("web{{{}x}}", dice.pick(&[49, longest])) } else { "web".to_owned() };
-        let spec = specs::spec(dice, family);
+        let mut spec = specs::spec(dice, family);
+        if family == Family::Deployment {
+            // A slow batch takes longer than the default, and not equally long on both sides.
+            spec["progressDeadlineSeconds"] = 86_400.into();
+        }
 
         // Several pods of a Job that are evicted at once would make it wait for minutes.
         let has_nodes = match family {
@@ -114,7 +119,10 @@ impl<'a> Story<'a> {
                 &json!({ "tolerations": [[toleration]] }),
             );
         } else if self.is_replicated() && !self.has_refusals && self.dice.chance(6) {
-            self.object["spec"]["template"]["spec"]["nodeName"] = "{ns}-missing".into();
+            let template = &mut self.object["spec"]["template"];
+            template["spec"]["nodeName"] = format!("{NAMESPACE}{MISSING_NODE}").into();
+            // Such pods are replaced about once a minute, so the number that a finalizer holds would depend on the time.
+            template["metadata"]["finalizers"] = Value::Null;
         }
 
         if self.has_budget {
