@@ -23,7 +23,7 @@ use crate::framework::plan::{Action, Deletion, Plan, PlannedRequest, Preconditio
 use crate::framework::{Context, Controller, Item, Occurrence, Waker, Watch, itself};
 use crate::shared::pod_control::owner_references;
 
-const FOREGROUND: &str = "foregroundDeletion";
+pub(crate) const FOREGROUND: &str = "foregroundDeletion";
 const ORPHAN: &str = "orphan";
 /// While a kind is not served, no change wakes its objects or their dependents.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);
@@ -64,13 +64,6 @@ enum Owner {
     Unknown,
 }
 
-impl Owner {
-    /// Whether it may be alive, and so keeps its dependents.
-    fn keeps(&self) -> bool {
-        matches!(self, Self::Solid | Self::Unresolvable | Self::Unknown)
-    }
-}
-
 impl View<'_> {
     fn about(&self) -> ObjectReference {
         let served = self.context.caches.served().into_iter().find(|one| one.resource == *self.resource);
@@ -85,14 +78,17 @@ impl View<'_> {
     }
 }
 
-fn has_finalizer(object: &Cached, name: &str) -> bool {
+pub(crate) fn has_finalizer(object: &Cached, name: &str) -> bool {
     finalizers(object).iter().any(|finalizer| finalizer == name)
 }
 
 /// Deletes an object that has lost all its owners. One that has others forgets the lost ones.
+///
+/// An object with an owner that cannot be looked for is left as it is.
 fn collect(view: &View<'_>) -> Plan {
     let mut plan = Plan::default();
     let mut confirmations = Vec::new();
+    let mut kept = Vec::new();
     for (reference, owner) in &view.owners {
         match owner {
             Owner::Missing(resource, key) => {
@@ -106,14 +102,14 @@ fn collect(view: &View<'_>) -> Plan {
                      the owner reference"
                 );
                 plan.warn(&view.about(), "OwnerRefInvalidNamespace", message);
+                return plan;
             }
-            Owner::Unknown => plan.wake(LOOK_AGAIN),
-            Owner::Solid | Owner::Waiting | Owner::Deleted => {}
+            Owner::Unknown => return Plan::wait(LOOK_AGAIN),
+            Owner::Solid => kept.push(&*reference.uid),
+            Owner::Waiting | Owner::Deleted => {}
         }
     }
 
-    let kept: Vec<_> =
-        view.owners.iter().filter(|(_, owner)| owner.keeps()).map(|(reference, _)| &*reference.uid).collect();
     if kept.len() == view.owners.len() {
         return plan;
     }
@@ -373,6 +369,21 @@ metadata: {name: p, namespace: a, uid: p1, resourceVersion: '5', ownerReferences
         let namespace = "{apiVersion: v1, kind: Namespace, metadata: {name: shop, ownerReferences: \
                          [{apiVersion: v1, kind: ConfigMap, name: c, uid: c1}]}}";
         check_lines(&CONTROLLER, "namespaces shop", &[namespace.to_owned()], &["Warning OwnerRefInvalidNamespace"]);
+    }
+
+    #[test]
+    fn a_missing_owner_is_not_forgotten_beside_one_that_cannot_be_looked_for() {
+        let missing = "{apiVersion: v1, kind: Namespace, name: gone, uid: n1}";
+        for (other, expected) in [
+            ("example.com/v1, kind: Widget", "wake after 5s"),
+            ("v1, kind: ConfigMap", "Warning OwnerRefInvalidNamespace"),
+        ] {
+            let owners = format!("[{missing}, {{apiVersion: {other}, name: o, uid: o1}}]");
+            let given =
+                format!("{{apiVersion: v1, kind: Namespace, metadata: {{name: shop, ownerReferences: {owners}}}}}");
+            let plan = plan_for(&caches(&given), &CONTROLLER, "namespaces shop").to_string();
+            assert!(plan.contains(expected) && plan.lines().count() == 1, "{plan}");
+        }
     }
 
     #[test]
