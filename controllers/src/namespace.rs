@@ -13,11 +13,12 @@ use k8s_openapi::api::core::v1::{Namespace, NamespaceCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::json;
 
-use crate::framework::caches::AggregatedApi;
 use crate::framework::caches::resources::{EVENTS, NAMESPACES, PODS};
+use crate::framework::caches::{AggregatedApi, Cached, finalizers};
 use crate::framework::plan::merge_diff::{json as to_json, merge_diff};
-use crate::framework::plan::{Action, Plan, Precondition};
+use crate::framework::plan::{Action, Deletion, Plan, Precondition};
 use crate::framework::{Context, Controller, Failure, Item, Occurrence, Verb, Waker, Watch, itself};
+use crate::garbage_collector::{FOREGROUND, has_finalizer};
 use crate::shared::protection::wake_waiting;
 
 const FINALIZER: &str = "kubernetes";
@@ -50,16 +51,22 @@ pub struct View<'a> {
 }
 
 /// What a resource has in the namespace.
-#[derive(Clone, Debug)]
 pub struct Content {
     /// Which.
     pub resource: Resource,
     /// How many objects.
     pub count: usize,
-    /// How many of them are not on their way out yet.
-    pub untouched: usize,
-    /// The finalizers of the others, once for each object.
-    pub finalizers: Vec<String>,
+    /// Those that are on their way out.
+    pub terminating: Vec<Cached>,
+}
+
+impl Content {
+    /// Turns foreground deletions into background ones: the dependents that they wait for may never go.
+    fn end_waiting(&self) -> impl Iterator<Item = Action> {
+        let waiting = self.terminating.iter().filter(|entry| has_finalizer(entry, FOREGROUND));
+        let reason = "its namespace is being deleted";
+        waiting.map(move |entry| Action::Delete(Deletion::new(self.resource.clone(), &*entry.object, reason)))
+    }
 }
 
 /// Whether things may still be made in it.
@@ -80,11 +87,11 @@ fn reconcile(view: &View<'_>, aggregated: &[AggregatedApi], last_failure: Option
     let api_of = |resource: &Resource| aggregated.iter().find(|api| api.serves(resource));
     let available = view.resources.iter().filter(|resource| api_of(resource).is_none_or(|api| api.error.is_none()));
     let content_of = |resource: &Resource| view.contents.iter().find(|content| content.resource == *resource);
-    let is_due = |resource: &&Resource| {
+    let has_its_turn = |resource: &&Resource| **resource == PODS || content_of(&PODS).is_none();
+    let has_untouched = |resource: &&Resource| {
         // Events have no cache, and an aggregated resource may have none.
         let is_uncached = **resource == EVENTS || api_of(resource).is_some();
-        let has_objects = content_of(resource).map_or(is_uncached, |content| content.untouched > 0);
-        has_objects && (**resource == PODS || content_of(&PODS).is_none())
+        content_of(resource).map_or(is_uncached, |content| content.count > content.terminating.len())
     };
     let uid = metadata.uid.clone().unwrap_or_default();
     let delete_all = |resource: &Resource| Action::DeleteAll {
@@ -92,7 +99,9 @@ fn reconcile(view: &View<'_>, aggregated: &[AggregatedApi], last_failure: Option
         namespace: name.clone(),
         uid: uid.clone(),
     };
-    let deletions = available.clone().filter(is_due).map(delete_all);
+    let due = available.clone().filter(has_its_turn);
+    let repeated = due.clone().filter_map(content_of).flat_map(Content::end_waiting);
+    let deletions = due.filter(has_untouched).map(delete_all).chain(repeated);
 
     let status = Plan::of(status(view, &name, findings(view, &blocking, last_failure)));
     if last_failure.is_none() && reported(view, CONTENT_FAILURE).is_some() {
@@ -186,8 +195,8 @@ fn findings(view: &View<'_>, blocking: &[&AggregatedApi], failure: Option<&Failu
     let mut contents: Vec<String> = view.contents.iter().map(instances).collect();
     contents.sort();
 
-    let mut held = BTreeMap::<&str, usize>::new();
-    for finalizer in view.contents.iter().flat_map(|content| &content.finalizers) {
+    let mut held = BTreeMap::<String, usize>::new();
+    for finalizer in view.contents.iter().flat_map(|content| &content.terminating).flat_map(finalizers) {
         *held.entry(finalizer).or_default() += 1;
     }
     let held =
@@ -266,10 +275,8 @@ fn content(context: &Context<'_>, resource: &Resource, namespace: &str) -> Optio
     if entries.is_empty() {
         return None;
     }
-    let untouched = entries.iter().filter(|entry| !entry.object.header().deleting).count();
-    let deleting = entries.iter().filter(|entry| entry.object.header().deleting);
-    let finalizers = deleting.flat_map(crate::framework::caches::finalizers).collect();
-    Some(Content { resource: resource.clone(), count: entries.len(), untouched, finalizers })
+    let terminating = entries.iter().filter(|entry| entry.object.header().deleting).cloned().collect();
+    Some(Content { resource: resource.clone(), count: entries.len(), terminating })
 }
 
 /// Every object that leaves a terminating namespace brings its end nearer.
@@ -343,6 +350,21 @@ status: {phase: Terminating, conditions: [
         let running = "{apiVersion: v1, kind: Pod, metadata: {name: p, namespace: a}}";
         let lines = ["SomeResourcesRemain", "delete all pods"];
         check_lines(&CONTROLLER, "namespaces a", &[TERMINATING, running, map].map(str::to_owned), &lines);
+    }
+
+    #[test]
+    fn a_foreground_deletion_goes_on_in_the_background_once_the_pods_are_gone() {
+        let waiting = "{apiVersion: v1, kind: ConfigMap, metadata: {name: m, namespace: a, \
+                       deletionTimestamp: '2026-01-01T00:00:00Z', finalizers: [foregroundDeletion]}}";
+        let held = waiting.replace("foregroundDeletion", "example.com/x");
+        let pod = held.replace("ConfigMap", "Pod");
+        for (given, is_deleted) in
+            [(waiting.to_owned(), true), (held, false), (format!("{waiting}\n---\n{pod}"), false)]
+        {
+            let plan =
+                plan_for(&caches(&format!("{TERMINATING}\n---\n{given}")), &CONTROLLER, "namespaces a").to_string();
+            assert_eq!(plan.lines().any(|line| line == "delete configmaps a/m"), is_deleted, "{plan}");
+        }
     }
 
     #[test]
