@@ -63,7 +63,12 @@ fn request_for_pod(mirror: &Mirror, nth: usize, fate: Fate) -> Option<Step> {
     let is_running =
         |pod: &&Value| pod["status"]["phase"] == "Running" && pod["metadata"]["deletionTimestamp"].is_null();
     let mut pods = Vec::from_iter(mirror.all("Pod").filter(is_running));
-    pods.sort_by_cached_key(|pod| state::normalized(mirror, pod).to_string());
+    pods.sort_by_cached_key(|pod| {
+        // Kontiki's own annotations would put its pods in another order than Kubernetes'.
+        let mut pod = state::normalized(mirror, pod);
+        pod["metadata"]["annotations"] = Value::Null;
+        pod.to_string()
+    });
     let pod = pods[nth.checked_rem(pods.len())?];
 
     let path = mirror.path_of(pod);

@@ -221,8 +221,11 @@ fn begin_steps(stage: &Stage, matches: &[&Match], progress: &mut [Progress]) -> 
 /// Takes Kubernetes' state as the expected one, unless it needs a nudge first. Returns whether the history ends early.
 fn record(stage: &Stage, index: usize, played: &Match, settling: &mut Settling, state: State) -> Option<bool> {
     let ends = state.is_restless || played.verdict.lock().is_final;
-    // Nor does a budget's controller notice that a workload was scaled.
-    let may_retry = (played.history.has_guards() || played.history.creates("PodDisruptionBudget")) && settling.step > 0;
+    // Nor does a budget's controller notice that a workload was scaled, or a DaemonSet's a NoSchedule taint.
+    let history = &played.history;
+    let misses_changes =
+        history.creates("PodDisruptionBudget") || (history.creates("DaemonSet") && history.creates("Node"));
+    let may_retry = (history.has_guards() || misses_changes) && settling.step > 0;
     if may_retry && !ends && !settling.is_examined && settling.nudges < NUDGES_MAX {
         settling.nudges += 1;
         settling.silent_since = None;

@@ -40,6 +40,8 @@ struct Story<'a> {
     lift: Option<Action>,
     /// Pods have failed, so a Job would wait for more than its first back-off after a deletion.
     has_failures: bool,
+    /// It has been suspended at some time.
+    was_suspended: bool,
     /// The number of times that a CronJob was due.
     runs: usize,
 }
@@ -69,6 +71,7 @@ impl<'a> Story<'a> {
             // A slow batch takes longer than the default, and not equally long on both sides.
             spec["progressDeadlineSeconds"] = 86_400.into();
         }
+        let was_suspended = spec["suspend"] == true;
 
         // Several pods of a Job that are evicted at once would make it wait for minutes.
         let has_nodes = match family {
@@ -85,6 +88,7 @@ impl<'a> Story<'a> {
             has_refusals: !(family == Family::DaemonSet && has_nodes) && dice.chance(35),
             lift: None,
             has_failures: false,
+            was_suspended,
             runs: 0,
             dice,
         }
@@ -217,12 +221,14 @@ impl<'a> Story<'a> {
             Family::Job => vec![
                 json!({ "suspend": is_on }),
                 json!({ "suspend": false }),
-                json!({ "activeDeadlineSeconds": 1 }),
+                // A short deadline that begins when the Job is resumed would race with its pods.
+                json!({ "activeDeadlineSeconds": if self.was_suspended { 3600 } else { 1 } }),
                 json!({ "ttlSecondsAfterFinished": 0 }),
             ],
             _ => vec![json!({ "suspend": is_on }), json!({ "successfulJobsHistoryLimit": 0 })],
         };
         let setting = self.dice.pick(&settings);
+        self.was_suspended |= setting["suspend"] == true;
         self.patch_spec(setting)
     }
 
@@ -284,7 +290,11 @@ impl<'a> Story<'a> {
             // Pods are created in batches of 1, 2 and 4, and it is a free choice which of a batch gets the last unit.
             let is_indexed = self.object["spec"]["completionMode"] == "Indexed";
             let limit = if is_indexed || self.family == Family::DaemonSet { 0 } else { self.dice.pick(&[0, 1, 1, 3]) };
-            let spec = json!({ "hard": { self.dice.pick(&[counted, &["pods"]].concat()): limit.to_string() } });
+            let resource = self.dice.pick(&[counted, &["pods"]].concat());
+            // The missing pods of a Parallel StatefulSet would race for the unit that a lost one frees.
+            let is_raced = resource == "pods" && self.object["spec"]["podManagementPolicy"] == "Parallel";
+            let limit = if is_raced { 0 } else { limit };
+            let spec = json!({ "hard": { resource: limit.to_string() } });
             self.lift = Some(Action::Delete { target: "ResourceQuota/limit".to_owned(), cascade: None });
             return Action::Create(json!({ "kind": "ResourceQuota", "metadata": { "name": "limit" }, "spec": spec }));
         }
