@@ -117,7 +117,7 @@ impl Autoscalers {
     async fn work(self: Arc<Self>) {
         loop {
             let (key, waited) = self.queue.get_timed().await;
-            let began = self.metrics.begin(waited, self.queue.len());
+            let began = self.metrics.begin(waited, || self.queue.len());
             let memory = self.memories.lock().remove(&key);
             let entry = self.acting.caches.get(&HORIZONTAL_POD_AUTOSCALERS, &key);
             let autoscaler = entry.as_ref().and_then(|entry| decode::<HorizontalPodAutoscaler>(entry));

@@ -3,6 +3,7 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -108,7 +109,8 @@ pub(super) fn lead() -> Raised {
 
 /// The metrics of one work queue, looked up once.
 pub(super) struct QueueMetrics {
-    depth: Gauge,
+    /// Locked while the depth is read, or a worker could overwrite a later one, and an empty queue would seem stuck.
+    depth: Mutex<Gauge>,
     adds: Counter,
     retries: Counter,
     wait: Histogram,
@@ -122,7 +124,7 @@ impl QueueMetrics {
         let labels = vec![("name", queue)];
         let running = METRICS.running.get_or_create(&vec![("manager", MANAGER), ("name", name)]).clone();
         Self {
-            depth: METRICS.depth.get_or_create(&labels).clone(),
+            depth: Mutex::new(METRICS.depth.get_or_create(&labels).clone()),
             adds: METRICS.adds.get_or_create(&labels).clone(),
             retries: METRICS.retries.get_or_create(&labels).clone(),
             wait: METRICS.wait.get_or_create(&labels).clone(),
@@ -132,10 +134,10 @@ impl QueueMetrics {
     }
 
     /// A worker has taken a key, and `depth` others wait.
-    pub(super) fn begin(&self, waited: Duration, depth: usize) -> Instant {
+    pub(super) fn begin(&self, waited: Duration, depth: impl FnOnce() -> usize) -> Instant {
         self.wait.observe(waited.as_secs_f64());
         self.adds.inc();
-        self.depth.set(i64::try_from(depth).unwrap_or(i64::MAX));
+        self.depth.lock().set(i64::try_from(depth()).unwrap_or(i64::MAX));
         Instant::now()
     }
 
@@ -150,7 +152,7 @@ impl QueueMetrics {
 
 impl Drop for QueueMetrics {
     fn drop(&mut self) {
-        self.depth.set(0);
+        self.depth.get_mut().set(0);
     }
 }
 
@@ -158,4 +160,16 @@ pub(super) fn autoscaler_reconciled(action: &'static str, failed: bool, took: Du
     let labels = vec![("action", action), ("error", if failed { "internal" } else { "none" })];
     METRICS.reconciliations.get_or_create(&labels).inc();
     METRICS.reconciliation_time.get_or_create(&labels).observe(took.as_secs_f64());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_other_worker_sets_the_depth_while_one_reads_it() {
+        let metrics = QueueMetrics::new("depth_test");
+        metrics.begin(Duration::ZERO, || usize::from(metrics.depth.is_locked()));
+        assert_eq!(metrics.depth.lock().get(), 1);
+    }
 }

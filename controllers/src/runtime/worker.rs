@@ -124,7 +124,7 @@ impl Runner {
     async fn work(&self) {
         loop {
             let (item, waited) = self.queue.get_timed().await;
-            let began = self.metrics.begin(waited, self.queue.len());
+            let began = self.metrics.begin(waited, || self.queue.len());
             let forgets = self.acting.env.has(InjectedBug::ForgetOwnWrites);
             let span = log_span(self.controller.name, &item.resource, &item.key);
             let rest = self.memories.lock().get(&item).and_then(|memory| memory.repeats.rest());
