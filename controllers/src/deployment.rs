@@ -237,11 +237,10 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     Some(plan)
 }
 
-/// A replica set wakes its deployment; an orphan, all that may adopt it.
+/// A replica set wakes its deployment; an orphan, all that may adopt it or wait for its name.
 fn of_replica_set(occurrence: &Occurrence<'_>, wake: &mut Waker<'_>) {
     controller_of(occurrence, "Deployment", &DEPLOYMENTS, wake);
-    let orphan = |after: &&crate::framework::caches::Cached| meta::controller_uid(&after.object).is_none();
-    if occurrence.after.filter(orphan).is_some() {
+    if occurrence.both().any(|entry| meta::controller_uid(&entry.object).is_none()) {
         wake.all(DEPLOYMENTS, occurrence.caches.of(&DEPLOYMENTS).in_namespace(&occurrence.key.namespace));
     }
 }

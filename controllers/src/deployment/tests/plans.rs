@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::deployment::CONTROLLER;
 use crate::framework::caches::resources::{DEPLOYMENTS, REPLICA_SETS};
 use crate::framework::plan::{Action, Plan};
-use crate::framework::{Context, Failure, Failures, Item, Verb};
+use crate::framework::{Context, Failure, Failures, Item, Occurrence, Verb, Waker};
 use crate::testing::{NOW, caches, see, text};
 
 const REVISION: &str = "deployment.kubernetes.io/revision";
@@ -192,4 +192,20 @@ fn the_oldest_revisions_leave_a_long_history() {
     revived["metadata"]["annotations"][REVISION_HISTORY] = format!("1{}", ",2".repeat(999)).into();
     let plan = plan(&[&deployment(1), &revived, &replica_set("old", 8, 1)], None);
     check(&plan.to_string(), &format!(r#""{REVISION_HISTORY}":"{}7""#, "2,".repeat(999)), &[]);
+}
+
+#[test]
+fn the_deletion_of_an_orphan_wakes_the_deployments_that_may_wait_for_its_name() {
+    let caches = caches("");
+    for (kind, name) in [("Deployment", "web"), ("ReplicaSet", "web-1")] {
+        see(&caches, json!({"apiVersion": "apps/v1", "kind": kind, "metadata": {"name": name, "namespace": "a"}}));
+    }
+    let key = Key::new("a", "web-1");
+    let orphan = caches.get(&REPLICA_SETS, &key);
+    let deletion =
+        Occurrence { caches: &caches, resource: &REPLICA_SETS, key: &key, before: orphan.as_ref(), after: None };
+
+    let mut woken = Vec::new();
+    crate::deployment::of_replica_set(&deletion, &mut Waker(&mut |item| woken.push(item)));
+    assert_eq!(woken, [Item::new(DEPLOYMENTS, Key::new("a", "web"))]);
 }
