@@ -125,6 +125,7 @@ fn advance(plan: &mut Plan, set: &Set<'_>) {
     let may_update = !set.is_ordered() || (awaited.is_none() && !has_surplus);
     let outdated = if may_update { rolling::next(set) } else { BTreeMap::new() };
 
+    scaling::warn_of_taken_names(plan, set, &reach);
     let mut burst = Burst::default();
     scaling::fill(plan, set, reach.clone(), &mut burst);
     let updates = outdated.iter().rev();

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use super::{Set, claims, identity};
 use crate::framework::plan::{Burst, Plan};
+use crate::meta;
 use crate::pod_digest::Phase;
 use crate::shared::pod_control::PodView;
 
@@ -29,6 +30,22 @@ pub(super) fn fill(plan: &mut Plan, set: &Set<'_>, ordinals: Range<i64>, burst: 
         without_claims.into_iter().partition(|ordinal| Some(batch_of(set, *ordinal)) == first_batch);
     plan.together([create_in_batches(set, &with_claims, burst), create_in_batches(set, &first, burst)]);
     plan.together([create_in_batches(set, &later, burst)]);
+}
+
+/// A pod that is not the set's own keeps it from using that name. One that is being deleted frees it by itself.
+pub(super) fn warn_of_taken_names(plan: &mut Plan, set: &Set<'_>, ordinals: &Range<i64>) {
+    let stateful_set = set.view.stateful_set;
+    let is_in_the_way = |name: &str| {
+        let ordinal = identity::ordinal(meta::name(stateful_set), name);
+        ordinal.is_some_and(|ordinal| ordinals.contains(&ordinal) && set.taken.contains(&ordinal))
+    };
+
+    let mut headers = set.view.pods.iter().map(|pod| pod.object.header());
+    if let Some(pod) = headers.find(|pod| !pod.deleting && is_in_the_way(&pod.name)) {
+        let message =
+            format!("Pod {} exists, but has other labels or another owner. Correct them, or delete it", pod.name);
+        plan.warn(&meta::reference(stateful_set), "FailedCreate", message);
+    }
 }
 
 /// Upstream's slow start counts the pods that exist, too: its batches are the ordinals 0, 1 to 2, 3 to 6 and so on.

@@ -266,6 +266,7 @@ fn a_name_that_a_pod_of_another_has_is_waited_for() {
             &(set + &given),
             expect![[r#"
             patch statefulsets.apps/status a/web {"status":{"availableReplicas":0,"collisionCount":0,"currentRevision":"web-v1","observedGeneration":1,"updateRevision":"web-v1"}}
+            say Warning FailedCreate on web: Pod web-0 exists, but has other labels or another owner. Correct them, or delete it
         "#]],
         );
     }
