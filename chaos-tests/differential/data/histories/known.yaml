@@ -159,3 +159,11 @@
 # Without consequence.
 - detail: '^CustomResourceDefinition/.*\.metadata\.deletionGracePeriodSeconds is 0 against null'
   reason: Kubernetes deletes a CRD by other code than other objects, which sets no grace period.
+- detail: '\.metadata\.ownerReferences is \[.* against \['
+  history: '"example\.com/hold".*\{"delete":\{"target":"Namespace/\{ns\}"[^\]]*\]\]\}$'
+  diverges: true
+  reason: In a namespace that is being emptied, a held object loses a deleted owner only if the collector is faster than its own deletion.
+- detail: '^Pod/.*: \.status\.phase is "Running" against "Failed"'
+  history: '^\{"family":"DaemonSet".*"DELETE\.pods".*"exits":1.*"(policy|webhook)":null'
+  diverges: true
+  reason: Kubernetes doubles a DaemonSet's back-off with each refused deletion of a failed pod, and so replaces it only much later.
