@@ -12,7 +12,6 @@ use apimachinery::env::InjectedBug;
 use apimachinery::stored::OwnerReference;
 use apimachinery::view::View as _;
 use apimachinery::view::meta::v1::OwnerReference as OwnerView;
-use client::event_recorder::subject;
 use client::{Key, Resource};
 use k8s_openapi::api::core::v1::ObjectReference;
 use serde_json::{Value, json};
@@ -66,11 +65,7 @@ enum Owner {
 
 impl View<'_> {
     fn about(&self) -> ObjectReference {
-        let served = self.context.caches.served().into_iter().find(|one| one.resource == *self.resource);
-        let kind = served.map_or_default(|one| one.kind);
-        let header = self.object.object.header();
-        let about = subject(&self.resource.api_version(), &kind, &header.namespace, &header.name, &header.uid);
-        ObjectReference { namespace: about.namespace.clone().filter(|namespace| !namespace.is_empty()), ..about }
+        self.context.caches.reference(self.resource, self.object)
     }
 
     fn has_finalizer(&self, name: &str) -> bool {

@@ -7,9 +7,11 @@ use std::time::Duration;
 use apimachinery::selector::LabelSelector;
 use client::built_in::Component;
 use client::cache::Entry;
+use client::event_recorder::subject;
 use client::resource_claims::{DEVICE_TAINT_RULES, RESOURCE_CLAIM_TEMPLATES, RESOURCE_CLAIMS, RESOURCE_SLICES};
 use client::{Cache, HttpSource, Key, Resource, Selection, Source, SourceEvent};
 use futures_util::FutureExt as _;
+use k8s_openapi::api::core::v1::ObjectReference;
 use parking_lot::RwLock;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -458,6 +460,14 @@ impl Caches {
     /// Whether `--disable` names this component.
     pub fn is_disabled(&self, component: Component) -> bool {
         self.options.disabled.contains(component)
+    }
+
+    /// What Events about an object of any resource refer to.
+    pub(crate) fn reference(&self, resource: &Resource, entry: &Cached) -> ObjectReference {
+        let kind = self.served().into_iter().find(|one| one.resource == *resource).map_or_default(|one| one.kind);
+        let header = entry.object.header();
+        let about = subject(&resource.api_version(), &kind, &header.namespace, &header.name, &header.uid);
+        ObjectReference { namespace: about.namespace.clone().filter(|namespace| !namespace.is_empty()), ..about }
     }
 
     /// The resources served now.

@@ -20,6 +20,12 @@ impl Failure {
     pub(crate) fn is_race(&self) -> bool {
         matches!(self.reason.as_str(), "Conflict" | "Unconfirmed" | NAMESPACE_TERMINATING)
     }
+
+    /// Whether admission has refused the request, so another attempt would fail too. A webhook may give any reason for its denial.
+    pub(crate) fn is_refusal(&self) -> bool {
+        matches!(self.reason.as_str(), "Forbidden" | "Invalid" | "BadRequest")
+            || self.message.contains("denied the request")
+    }
 }
 
 impl From<kube::Error> for Failure {
@@ -51,6 +57,17 @@ pub(crate) enum Verb {
     UpdateStatus,
     /// It deletes objects.
     Delete,
+}
+
+impl Verb {
+    /// The reason of a Warning that such a write was refused.
+    pub(crate) fn failure_reason(self) -> &'static str {
+        match self {
+            Self::Create => "FailedCreate",
+            Self::Update | Self::UpdateStatus => "FailedUpdate",
+            Self::Delete => "FailedDelete",
+        }
+    }
 }
 
 /// The failures of one plan: the first of each reason, for each verb and resource.

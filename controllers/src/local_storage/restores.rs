@@ -155,7 +155,7 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Plan {
         return plan;
     }
 
-    let refusal = context.last_failures.iter().find(|it| is_refusal(it));
+    let refusal = context.last_failures.iter().find(|it| it.is_refusal());
     let may_undo = !matches!(before.step, Some(Step::Exchanging | Step::Undoing));
     let turn = match refusal {
         _ if is_cancelled && may_undo => Err("it was cancelled".to_owned()),
@@ -167,11 +167,6 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Plan {
     let mut plan = work.into_plan(&object, &before);
     plan.wake(LOOK_AGAIN);
     plan
-}
-
-/// Whether another attempt would fail too. A webhook may give any reason for its denial, or none.
-fn is_refusal(failure: &Failure) -> bool {
-    ["Forbidden", "Invalid", "BadRequest"].contains(&&*failure.reason) || failure.message.contains("denied the request")
 }
 
 impl Restore<'_> {

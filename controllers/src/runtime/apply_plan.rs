@@ -23,7 +23,7 @@ use super::expectations::{Expected, What};
 use super::repeats::fingerprint;
 use super::{Acting, object_path};
 use crate::framework::plan::{Action, Concurrency, Dependence, Plan, PlannedRequest, Precondition, Step, Work, key_of};
-use crate::framework::{Failure, Failures};
+use crate::framework::{Failure, Failures, Verb};
 
 pub(super) mod delete;
 mod dependents;
@@ -44,6 +44,8 @@ pub(super) struct Applied {
     /// The sum of the successful writes' fingerprints.
     pub(super) fingerprints: Option<u64>,
     pub(super) failures: Failures,
+    /// The first refusal for which the planner has named no Event.
+    pub(super) unreported: Option<(Verb, Failure)>,
     /// The longest wait that a 429 has asked for.
     pub(super) retry_after: Option<Duration>,
     /// How many requests got such a 429.
@@ -142,6 +144,7 @@ impl Execution<'_> {
         let _permit = self.permits.acquire().await;
         follow_own_writes(&mut planned.action, &self.applied.lock().expected);
         let write = planned.action.write().map(|(verb, resource)| (verb, resource.clone()));
+        let silent_verb = write.as_ref().filter(|_| planned.on_failure.is_none()).map(|(verb, _)| *verb);
         let created = Created::by(&planned.action);
         let fingerprint = fingerprint(&planned.action);
         let outcome = match (self.pause, &planned.action) {
@@ -158,6 +161,9 @@ impl Execution<'_> {
                 true
             }
             Err(Failed { failure, retry_after }) => {
+                if let Some(verb) = silent_verb.filter(|_| failure.is_refusal()) {
+                    applied.unreported.get_or_insert_with(|| (verb, failure.clone()));
+                }
                 applied.failures.add(write, failure);
                 applied.retry_after = applied.retry_after.max(retry_after);
                 applied.throttled += usize::from(retry_after.is_some());
@@ -370,7 +376,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::framework::Verb;
     use crate::framework::caches::resources::PODS;
 
     fn patch(name: char) -> Action {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use apimachinery::back_off::BackOff;
 use apimachinery::stored::Part;
 use apimachinery::view;
+use client::Resource;
 use client::event_recorder::{Event, subject};
 use k8s_openapi::api::core::v1::ObjectReference;
 use tokio::time::Instant;
@@ -75,8 +76,13 @@ pub(super) struct Churn {
     losses: usize,
     /// How many plans in a row have created objects despite too many losses.
     retries: u32,
-    /// When the last creation was, and for which owner.
-    latest: Option<(Instant, ObjectReference)>,
+    latest: Option<Creation>,
+}
+
+struct Creation {
+    at: Instant,
+    resource: Resource,
+    owner: ObjectReference,
 }
 
 /// Why a key may create nothing now.
@@ -84,7 +90,7 @@ pub(super) struct Pause {
     pub(super) failure: Failure,
     /// When to look again.
     pub(super) left: Duration,
-    pub(super) warning: Event,
+    pub(super) event: Event,
 }
 
 impl Churn {
@@ -103,6 +109,9 @@ impl Churn {
         for mut followed in std::mem::take(&mut self.young) {
             match followed.fate(caches) {
                 Fate::Young => self.young.push(followed),
+                // A revision or a claim that lasts says nothing of the pods.
+                Fate::Survived
+                    if self.latest.as_ref().is_some_and(|it| it.resource != followed.object.item.resource) => {}
                 Fate::Lost if !expects_ends => self.losses += 1,
                 Fate::Lost | Fate::Survived => {
                     self.losses /= 2;
@@ -126,7 +135,7 @@ impl Churn {
     }
 
     fn pause(&self) -> Option<Pause> {
-        let (created_at, owner) = self.latest.as_ref()?;
+        let Creation { at: created_at, owner, .. } = self.latest.as_ref()?;
         let left = BACK_OFF.after(self.retries).saturating_sub(created_at.elapsed());
         let (message, left) = if let Some(stray) = self.strays.get(STRAY_PLANS_MAX - 1) {
             let Item { resource, key } = &stray.object.item;
@@ -139,14 +148,14 @@ impl Churn {
                 BACK_OFF.most,
             )
         } else if self.is_losing() && !left.is_zero() {
-            let advice = "Check their node, its taints, and what else rejects or deletes them";
-            (format!("Backing off, because new objects fail or are deleted at once. {advice}"), left)
+            let advice = "Check their status and Events, their node's taints, and webhooks that change them";
+            (format!("Backing off, because new objects fail, are deleted or leave their owner at once. {advice}"), left)
         } else {
             return None;
         };
 
-        let warning = Event::warning(owner.clone(), REASON, message.clone());
-        Some(Pause { failure: Failure { reason: REASON.to_owned(), message }, left, warning })
+        let event = Event::warning(owner.clone(), REASON, message.clone());
+        Some(Pause { failure: Failure { reason: REASON.to_owned(), message }, left, event })
     }
 
     /// Notes what a plan has done.
@@ -159,9 +168,10 @@ impl Churn {
             }
         }
 
-        let Some(first) = created.first() else { return };
+        let Some(last) = created.last() else { return };
         let created_at = Instant::now();
-        self.latest = Some((created_at, first.owner.clone()));
+        self.latest =
+            Some(Creation { at: created_at, resource: last.item.resource.clone(), owner: last.owner.clone() });
         self.retries += u32::from(self.is_losing());
 
         let sample = created.into_iter().take(FOLLOWED_MAX - self.young.len());
@@ -170,8 +180,7 @@ impl Churn {
 
     /// Whether it can be forgotten.
     pub(super) fn is_idle(&self) -> bool {
-        let is_recent =
-            self.latest.as_ref().is_some_and(|(created_at, _)| created_at.elapsed() < YOUNG + BACK_OFF.most);
+        let is_recent = self.latest.as_ref().is_some_and(|latest| latest.at.elapsed() < YOUNG + BACK_OFF.most);
         !is_recent && self.strays.len() < STRAY_PLANS_MAX
     }
 }
@@ -186,8 +195,12 @@ impl Followed {
         let entry = caches.get(resource, key).filter(|entry| !entry.object.header().deleting);
         let pod = entry.as_ref().and_then(|entry| entry.projection.pod());
         let has_ended = pod.is_some_and(|pod| pod.is_finished());
+        let owner = self.object.owner.uid.as_deref();
+        let has_left = entry.as_ref().is_some_and(|entry| meta::controller_uid(&entry.object) != owner);
         match &entry {
-            Some(entry) if meta::controller_uid(&entry.object) != self.object.owner.uid.as_deref() => Fate::Strayed,
+            // People take a pod that works out of its set to debug it.
+            Some(_) if has_left && self.has_served => Fate::Survived,
+            Some(_) if has_left => Fate::Strayed,
             Some(_) if !has_ended => {
                 self.has_served |= pod.is_some_and(|pod| pod.ready_since.is_some());
                 Fate::Young

@@ -18,7 +18,7 @@ use super::churn::{self, Churn, Pause};
 use super::expectations::Expectations;
 use super::metrics::QueueMetrics;
 use super::repeats::Repeats;
-use crate::framework::plan::Plan;
+use crate::framework::plan::{Plan, warning};
 use crate::framework::{Context, Controller, Failures, Item};
 
 /// A local cache shows a write within a few milliseconds.
@@ -175,7 +175,14 @@ impl Runner {
         let wake_after = plan.wake_after;
 
         let applied = apply_plan(&self.acting, &self.recorder, plan, pause.as_ref().map(|pause| &pause.failure)).await;
-        let Applied { expected, created, fingerprints, failures, retry_after, .. } = applied;
+        let Applied { expected, created, fingerprints, failures, unreported, retry_after, .. } = applied;
+        if let Some((verb, refusal)) = unreported
+            && let Some(entry) = self.acting.caches.get(&item.resource, &item.key)
+        {
+            let about = self.acting.caches.reference(&item.resource, &entry);
+            self.recorder.record(warning(&about, verb.failure_reason(), refusal.message));
+        }
+
         memory.churn.record(created, &expected);
         if fingerprints.is_some_and(|fingerprints| memory.repeats.record(fingerprints)) {
             tracing::warn!("slowing down, because a webhook or another controller keeps undoing the same writes");
@@ -189,10 +196,10 @@ impl Runner {
         }
 
         let is_paused = |failures: &Failures| failures.iter().any(|failure| failure.reason == churn::REASON);
-        if let Some(Pause { left, warning, .. }) = pause.filter(|_| is_paused(&failures)) {
+        if let Some(Pause { left, event, .. }) = pause.filter(|_| is_paused(&failures)) {
             self.queue.add_after(item.clone(), left);
             if !is_paused(&last_failures) {
-                self.recorder.record(warning);
+                self.recorder.record(event);
             }
         }
         if failures.iter().any(|failure| failure.reason != churn::REASON) {

@@ -52,6 +52,10 @@ impl World {
                     server.pods.push(body.clone());
                 } else if body["type"] == "Warning" {
                     server.warnings.push(format!("{} {}", body["reason"], body["message"]));
+                } else if parts.uri.path().ends_with("/guarded") {
+                    let status = json!({"code": 403, "reason": "Forbidden", "message": "a policy says no"});
+                    let body = Body::from(status.to_string().into_bytes());
+                    return Ok(http::Response::builder().status(403).body(body).unwrap());
                 } else if !parts.uri.path().contains("/events") {
                     server.patches.push(std::mem::replace(&mut body, json!({})));
                 }
@@ -159,4 +163,32 @@ async fn only_a_write_that_is_repeated_unchanged_is_slowed() {
         let patches = world.server.lock().patches.len();
         assert!(expected.contains(&patches), "{patches}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn ready_pods_that_are_taken_out_by_hand_are_always_replaced() {
+    let world = World::start(&replica_set::CONTROLLER, become_ready);
+    world.scale(1, 1);
+    for round in 1..=15 {
+        assert_eq!(world.run(2).await, round);
+        let mut server = world.server.lock();
+        server.revision += 1;
+        let mut pod = server.pods.last().unwrap().clone();
+        pod["metadata"]["resourceVersion"] = server.revision.to_string().into();
+        pod["metadata"]["labels"] = json!({});
+        pod["metadata"]["ownerReferences"] = json!([]);
+        see(&world.caches, pod);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refusal_gets_a_warning_even_if_the_planner_names_none() {
+    static SILENT: Controller = Controller {
+        reconcile: |_, _| Some(Plan::from(Action::patch(CONFIG_MAPS, Key::new("a", "guarded"), json!({})))),
+        ..replica_set::CONTROLLER
+    };
+    let world = World::start(&SILENT, |_| {});
+    world.scale(1, 1);
+    world.run(2).await;
+    assert_eq!(world.server.lock().warnings.first().unwrap(), r#""FailedUpdate" "a policy says no""#);
 }
