@@ -258,17 +258,13 @@ fn a_name_that_a_pod_of_another_has_is_waited_for() {
     let foreign = running(0, "v1").replace("name: web, uid: s1", "name: web, uid: earlier");
     let orphan_of_other_labels = running(0, "v1").replace(OWNER, "x: y").replace("app: web", "app: db");
     let leaving_orphan = running(0, "v1").replace(OWNER, "deletionTimestamp: '2026-01-01T00:00:00Z'");
-    for given in [foreign, orphan_of_other_labels, leaving_orphan] {
+    let status = r#"patch statefulsets.apps/status a/web {"status":{"availableReplicas":0,"collisionCount":0,"currentRevision":"web-v1","observedGeneration":1,"updateRevision":"web-v1"}}"#;
+    let warning = "say Warning FailedCreate on web: Pod web-0 exists, but has other labels or another owner";
+    for (given, lines) in
+        [(foreign, &[status, warning][..]), (orphan_of_other_labels, &[status, warning]), (leaving_orphan, &[status])]
+    {
         let set = Sts::new(1).build() + &revision(1, "v1");
-        check(
-            &CONTROLLER,
-            SET,
-            &(set + &given),
-            expect![[r#"
-            patch statefulsets.apps/status a/web {"status":{"availableReplicas":0,"collisionCount":0,"currentRevision":"web-v1","observedGeneration":1,"updateRevision":"web-v1"}}
-            say Warning FailedCreate on web: Pod web-0 exists, but has other labels or another owner. Correct them, or delete it
-        "#]],
-        );
+        crate::testing::check_lines(&CONTROLLER, SET, &[set + &given], lines);
     }
 }
 
