@@ -56,7 +56,7 @@ pub struct Content {
     pub resource: Resource,
     /// How many objects.
     pub count: usize,
-    /// Those that are on their way out.
+    /// Those that are terminating.
     pub terminating: Vec<Cached>,
 }
 

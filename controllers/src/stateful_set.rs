@@ -174,7 +174,7 @@ impl<'a> Set<'a> {
         pod.digest.phase == Phase::Running && available_in(pod.digest, min_ready_seconds, self.view.now) == Some(None)
     }
 
-    /// Available, and not on its way out.
+    /// Available, and not terminating.
     fn works(&self, pod: &PodView<'_>) -> bool {
         self.is_available(pod) && pod.digest.deletion.is_none()
     }

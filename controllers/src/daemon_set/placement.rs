@@ -69,7 +69,7 @@ fn tidy<'a>(plan: &mut Plan, facts: &Facts<'a>, (node, fit): (&str, Fit), moves:
     }
     // Of a surge it is the new one that failed, beside one that runs.
     let is_missing = running.is_empty() || facts.may_surge() && running.iter().all(|pod| !pod.is_of(&facts.hash));
-    // With a surge, a pod on its way out is not waited for.
+    // With a surge, a terminating pod is not waited for.
     let is_due = failures.is_some() || (running.is_empty() && facts.may_surge());
     if fit == Fit::Runs && is_missing && is_due && !waits {
         moves.create.push(Create { node: node.to_owned(), failures: failures.unwrap_or_default() });

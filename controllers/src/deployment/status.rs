@@ -30,7 +30,7 @@ const PAUSED: &str = "DeploymentPaused";
 /// What the steps of a plan mean for the rollout.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) enum Rollout {
-    /// It is paused, being scaled or on its way out, so its progress is not judged.
+    /// It is paused, being scaled or being deleted, so its progress is not judged.
     Still,
     /// It rolls, or is done.
     Moves,

@@ -233,7 +233,7 @@ impl Restore<'_> {
             plan.together(self.requests);
             plan.independent(status);
         } else {
-            // The status says that these writes are under way.
+            // The status says that these writes are in progress.
             plan.together(self.requests);
             plan.branch(status);
         }

@@ -68,7 +68,7 @@ enum Fate {
 /// What became of the creations of one key.
 #[derive(Default)]
 pub(super) struct Churn {
-    /// The UID and generation of the key's object. A change may have mended the cause, so it begins anew.
+    /// The UID and generation of the key's object. A change may have mended the cause, so it resets the counts.
     version: Option<(Box<str>, Vec<u8>)>,
     young: Vec<Followed>,
     /// One of each plan.
