@@ -63,7 +63,14 @@ enum Owner {
     Unknown,
 }
 
-impl View<'_> {
+impl<'a> View<'a> {
+    fn new(context: &'a Context<'a>, resource: &'a Resource, object: &'a Cached) -> Self {
+        let header = object.object.header();
+        let references = header.owner_references.iter();
+        let owners = references.map(|reference| (reference, owner(context, &header.namespace, reference))).collect();
+        Self { context, resource, object, owners }
+    }
+
     fn about(&self) -> ObjectReference {
         self.context.caches.reference(self.resource, self.object)
     }
@@ -158,6 +165,12 @@ fn finalize(view: &View<'_>) -> Plan {
     } else if caches.dependents(&header.uid).iter().any(|(_, dependent)| blocks(dependent, &header.uid)) {
         plan.wake(LOOK_AGAIN);
     } else {
+        // Without this finalizer, an owner that another one holds counts as solid again, and would keep its dependents.
+        let dependents = caches.dependents(&header.uid);
+        let alive = dependents.iter().filter(|(_, dependent)| !dependent.object.header().deleting);
+        plan.branch(Plan::of(
+            alive.map(|(resource, dependent)| collect(&View::new(view.context, resource, dependent))),
+        ));
         plan.request(without_finalizer(view, FOREGROUND));
     }
     plan
@@ -210,9 +223,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     if !caches.knows_served() {
         return Some(Plan::wait(Duration::from_secs(1)));
     }
-    let references = header.owner_references.iter();
-    let owners = references.map(|reference| (reference, owner(context, &header.namespace, reference))).collect();
-    let view = View { context, resource: &item.resource, object: &object, owners };
+    let view = View::new(context, &item.resource, &object);
     Some(if header.deleting { finalize(&view) } else { collect(&view) })
 }
 
@@ -446,6 +457,15 @@ metadata: {name: p, namespace: a, uid: p1, resourceVersion: '5', ownerReferences
             patch replicasets.apps a/r {"metadata":{"finalizers":[],"resourceVersion":"9"}}
         "#]],
         );
+    }
+
+    #[test]
+    fn a_dependent_that_does_not_block_is_deleted_before_its_owner_stops_waiting() {
+        let deleting = ", deletionTimestamp: '2026-01-01T00:00:00Z', finalizers: [a.b/c, foregroundDeletion]";
+        let given = owner("r1", deleting).replace("blockOwnerDeletion: true", "blockOwnerDeletion: false");
+        let plan = plan_for(&caches(&given), &CONTROLLER, "replicasets a/r");
+        assert!(plan.to_string().trim_start().starts_with("delete pods a/p"), "{plan}");
+        assert!(plan.despite("delete pods a/p").starts_with("patch replicasets.apps a/r"), "{plan}");
     }
 
     #[test]
