@@ -55,7 +55,11 @@ struct Followed {
     created_at: Instant,
     /// It has been ready, or its owner had no more use for it. Its end is then no failure.
     has_served: bool,
+    /// As it was first seen, and so as the webhooks have left it.
+    first_labels: Option<Labels>,
 }
+
+type Labels = Box<[(Box<str>, Box<str>)]>;
 
 enum Fate {
     Young,
@@ -175,7 +179,7 @@ impl Churn {
         self.retries += u32::from(self.is_losing());
 
         let sample = created.into_iter().take(FOLLOWED_MAX - self.young.len());
-        self.young.extend(sample.map(|object| Followed { object, created_at, has_served: false }));
+        self.young.extend(sample.map(|object| Followed { object, created_at, has_served: false, first_labels: None }));
     }
 
     /// Whether it can be forgotten.
@@ -197,9 +201,11 @@ impl Followed {
         let has_ended = pod.is_some_and(|pod| pod.is_finished());
         let owner = self.object.owner.uid.as_deref();
         let has_left = entry.as_ref().is_some_and(|entry| meta::controller_uid(&entry.object) != owner);
+        let labels = entry.as_ref().map(|entry| &entry.object.header().labels);
+        let is_relabelled = labels.is_some_and(|now| self.first_labels.get_or_insert_with(|| now.clone()) != now);
         match &entry {
             // People take a pod that works out of its set to debug it.
-            Some(_) if has_left && self.has_served => Fate::Survived,
+            Some(_) if has_left && self.has_served && is_relabelled => Fate::Survived,
             Some(_) if has_left => Fate::Strayed,
             Some(_) if !has_ended => {
                 self.has_served |= pod.is_some_and(|pod| pod.ready_since.is_some());

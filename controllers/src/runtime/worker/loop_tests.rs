@@ -40,7 +40,7 @@ impl World {
             let (caches, server) = shared.clone();
             async move {
                 let (parts, body) = request.into_parts();
-                let mut body: Value = serde_json::from_slice(&body.collect_bytes().await.unwrap()).unwrap();
+                let mut body: Value = serde_json::from_slice(&body.collect_bytes().await.unwrap()).unwrap_or_default();
                 let mut server = server.lock();
                 if parts.uri.path().ends_with("/pods") {
                     server.revision += 1;
@@ -98,6 +98,16 @@ impl World {
         }
     }
 
+    fn release_newest_pod(&self) {
+        let mut server = self.server.lock();
+        server.revision += 1;
+        let mut pod = server.pods.last().unwrap().clone();
+        pod["metadata"]["resourceVersion"] = server.revision.to_string().into();
+        pod["metadata"]["labels"] = json!({});
+        pod["metadata"]["ownerReferences"] = json!([]);
+        see(&self.caches, pod);
+    }
+
     fn has_warned(&self, text: &str) -> bool {
         self.server.lock().warnings.iter().any(|warning| warning.contains("CreateBackOff") && warning.contains(text))
     }
@@ -133,6 +143,23 @@ async fn pods_that_leave_their_owner_are_not_made_without_end() {
 
     world.delete_pods();
     assert!(world.run(40).await > 20);
+}
+
+#[tokio::test(start_paused = true)]
+async fn ready_pods_may_leave_only_by_a_later_change_of_their_labels() {
+    let never_selected: fn(&mut Value) = |pod| {
+        become_ready(pod);
+        pod["metadata"]["labels"] = json!({});
+    };
+    for (admit, expected) in [(never_selected, 10), (become_ready, 20)] {
+        let world = World::start(&replica_set::CONTROLLER, admit);
+        world.scale(1, 1);
+        for _ in 0..20 {
+            world.run(2).await;
+            world.release_newest_pod();
+        }
+        assert_eq!(world.server.lock().pods.len(), expected);
+    }
 }
 
 #[tokio::test(start_paused = true)]
