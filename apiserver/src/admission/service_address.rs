@@ -154,9 +154,11 @@ fn ports(change: &Change<'_>, service: &mut Object, internal: bool) -> Result<()
     let allocate = spec.allocate_load_balancer_node_ports().unwrap_or(true);
     let wanted = internal && (kind == "NodePort" || (kind == "LoadBalancer" && allocate));
     let keeps = internal && matches!(kind, "NodePort" | "LoadBalancer");
-    let old = node_ports(Service::of(change.old));
     let view = change.storage.view();
     let mut used = node_ports(Service::of(&*service));
+    // They go with the type that had them. If the client names a new one as well, that is a mistake.
+    let old = Service::of(change.old);
+    let drops = !keeps && matches!(old.spec().type_(), "NodePort" | "LoadBalancer") && used.is_subset(&node_ports(old));
     // In a new Service, the protocols of one port share a node port.
     let chosen = spec.ports().iter().rev().filter(|port| port.node_port() != 0);
     let mut by_port: BTreeMap<i64, i64> = chosen.map(|port| (port.port(), port.node_port())).collect();
@@ -164,10 +166,7 @@ fn ports(change: &Change<'_>, service: &mut Object, internal: bool) -> Result<()
     let list = Path::SPEC;
     let list = list.field("ports");
     for (at, mut port) in Service::edit(&mut *service).spec().ports().iter_mut().enumerate() {
-        let mut number = port.view().node_port();
-        if !keeps && old.contains(&number) {
-            number = 0;
-        }
+        let mut number = if drops { 0 } else { port.view().node_port() };
         if wanted && number == 0 {
             let taken = |port: &i64| used.contains(port) || view.get(allocator::node_port(*port).as_bytes()).is_some();
             let full = || Status::internal("failed to allocate a nodePort: range is full");

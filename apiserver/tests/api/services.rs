@@ -54,6 +54,18 @@ async fn node_ports_come_and_go_with_the_type() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_update_that_keeps_the_type_keeps_the_node_ports() {
+    let api = Fixture::start().await;
+    let mut alias = service("alias", json!({ "type": "ExternalName", "externalName": "example.com" }));
+    alias["spec"]["ports"][0]["nodePort"] = 30080.into();
+    api.post(SERVICES, &alias).await.expect(201);
+
+    let labelled = json!({ "metadata": { "labels": { "a": "b" } } });
+    let labelled = api.merge(&format!("{SERVICES}/alias"), &labelled).await.expect(200);
+    assert_eq!(labelled["spec"]["ports"][0]["nodePort"], 30080);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_lowest_node_ports_are_left_to_services_that_name_them() {
     let api = Fixture::start().await;
     let ports: Vec<Value> = (1..=100).map(|port| json!({ "name": format!("p{port}"), "port": port })).collect();
