@@ -89,6 +89,15 @@
   history: '"DELETE\.pods".*"taints":\[\{"effect":"NoExecute"|"taints":\[\{"effect":"NoExecute".*"DELETE\.pods"'
   diverges: true
   reason: A refused eviction for a taint is retried until it succeeds. Kubernetes gives up.
+- detail: '^Pod/.*: \.status\.conditions\.DisruptionTarget is .* against "True DeletionByTaintManager"'
+  history: '"example\.com/hold".*("with":\{"spec":\{"(template|replicas|ordinals)"|"pod":\{).*"taints":\[\{"effect":"NoExecute"'
+  reason: A taint evicts no pod that is already being deleted. Kubernetes marks it as evicted nevertheless.
+- detail: '^Pod/.*: \.status\.conditions\.DisruptionTarget is '
+  history: '^\{"family":"DaemonSet".*"example\.com/hold".*"taints":\[\{"effect":"NoExecute"'
+  reason: A DaemonSet deletes its pod from a tainted node, too. Whether the pod is marked as evicted before that is a race.
+- detail: '^Pod/.*: \.status\.conditions\.Ready is "False" against "True"'
+  history: '"example\.com/hold".*"delete":\{"target":"Node/'
+  reason: A deleted Node's kubelet gets the time to stop its pods, and reports that. Kubernetes fails them and leaves them ready.
 - detail: '^PodDisruptionBudget/.*: \.status\.disruptedPods\.\S+ is null against "<time>"'
   history: '"family":"StatefulSet".*"fate":"evicted"'
   diverges: true
@@ -126,7 +135,7 @@
   diverges: true
   reason: A surging DaemonSet starts at most one pod beside a failed one that cannot be deleted, and pauses its update. Kubernetes piles them up.
 - detail: '^StatefulSet/.*: \.status\.(currentRevision|updateRevision|currentReplicas|updatedReplicas|observedGeneration) is '
-  history: '"finalizers":\["example\.com/hold"\].*("with":\{"spec":\{"template"|CREATE\.controllerrevisions).*"target":"StatefulSet/[^"]*","cascade":"Foreground"|CREATE\.controllerrevisions.*"finalizers":\["example\.com/hold"\].*"target":"StatefulSet/[^"]*","cascade":"Foreground"'
+  history: '("example\.com/hold"|"DELETE\.pods").*"target":"StatefulSet/[^"]*","cascade":"Foreground"'
   reason: A StatefulSet that is being deleted keeps the revisions in its status. Kubernetes derives them from the one that it creates again.
 
 # Jobs.
@@ -159,10 +168,12 @@
 # Without consequence.
 - detail: '^CustomResourceDefinition/.*\.metadata\.deletionGracePeriodSeconds is 0 against null'
   reason: Kubernetes deletes a CRD by other code than other objects, which sets no grace period.
+- detail: '^Namespace/\{ns\}-second: \.metadata\.deletionGracePeriodSeconds is null against 0'
+  reason: Kubernetes sets a grace period only when an emptied namespace that a finalizer holds is deleted again.
 - detail: '\.metadata\.ownerReferences is \[.* against \['
-  history: '"example\.com/hold".*\{"delete":\{"target":"Namespace/\{ns\}"[^\]]*\]\]\}$'
+  history: '"example\.com/hold".*\{"delete":\{"target":"(Namespace/\{ns\}|CustomResourceDefinition/[^"]*)"[^\]]*\]\]\}$'
   diverges: true
-  reason: In a namespace that is being emptied, a held object loses a deleted owner only if the collector is faster than its own deletion.
+  reason: In a namespace or CRD that is being emptied, a held object loses a deleted owner only if the collector is faster than its own deletion.
 - detail: '^Pod/.*: \.status\.phase is "Running" against "Failed"'
   history: '^\{"family":"DaemonSet".*"DELETE\.pods".*"exits":1.*"(policy|webhook)":null'
   diverges: true
