@@ -17,22 +17,28 @@
   detail: '^\w+: 200 without a change against|spec\.resources\.claims: Forbidden|^resourceclaimtemplates: .*spec\.metadata\.(finalizers|ownerReferences|managedFields): Forbidden'
   reason: Kubernetes judges fields that it would then drop, and tells an empty list from none. Nothing of that is stored here.
 - classes: [laxer]
+  detail: '^\w*role\w*: 200 for owners or finalizers against 403 .*attempting to grant'
+  reason: Both let a role's or binding's owners and finalizers change without its rights. Kubernetes also counts fields that it would then drop.
+- classes: [laxer]
+  detail: '^services: 20. against 422 spec\.(ports\[\d\]\.nodePort|healthCheckNodePort): Invalid value: 30080: provided port is already allocated'
+  reason: Kubernetes can lose track of a node port, and frees it only minutes later.
+- classes: [laxer]
   detail: 'against 403 .*node "\S+" is not allowed to modify taints'
   request: '^PATCH \S*status\S* .*apply-patch'
   reason: A server-side apply to a status drops the spec before admission, and in Kubernetes after it.
 - classes: [laxer]
-  detail: '^(widgets|gadgets): 200 against 422 \S+: Invalid value: "null"'
+  detail: '^(widgets|gadgets): 200 [a-z ]*against 422 \S+: Invalid value: "null"'
   request: fieldManager=applier
   reason: In a server-side apply, null removes a custom resource's field (docs/reference/differences.md).
 - classes: [laxer, response]
-  detail: against (406|500 content is not a list|500 object does not implement)|\.(apiVersion|kind|spec\.replicas|status\.replicas|status\.selector) is |only Kontiki lists (mine|open|limited)/
+  detail: 'against (406|500 content is not a list|500 object does not implement)|\.(apiVersion|kind|spec\.replicas|status\.replicas|status\.selector) is |^(serviceaccounts|\w+reviews): \.(spec|status)\S* is .* against null|\.annotations\.(deprecated\.daemonset|autoscaling\.alpha)\S* is |only Kontiki lists (mine|open|limited)/'
   request: 'Accept: (application/json;as=|text/html|application/vnd\.kubernetes\.protobuf)'
-  reason: Kontiki responds to more Accept headers, such as for a table, for metadata, or for HTML in discovery. It shows a Scale whole.
+  reason: Kontiki responds to more Accept headers, such as for a table, for metadata, or for HTML in discovery. It shows a Scale, a token request and a review whole, and metadata as its version has it.
 - classes: [laxer, stricter, stored, response]
   request: 'with application/json-patch\+json.* Replace\(".*:", ".*:\{\\"a\\":\\"b\\"\},'
   reason: In every type of patch, the last of two equal keys counts. Kubernetes merges them only in a JSON patch's value, which its library passes on unread.
 - classes: [laxer, stricter]
-  detail: 'cannot unmarshal|patch: Invalid value|field not declared in schema|quantities must match'
+  detail: 'cannot unmarshal|patch: Invalid value|field not declared in schema|quantities must match|parsing time|illegal base64'
   request: ' Replace\(".*:", ".*,.*:"\)'
   reason: Where the last of two equal keys in a body counts, the servers differ in whether they check the type of the first.
 - classes: [laxer]
@@ -43,8 +49,16 @@
   request: '^(GET|HEAD) .*(\[Content-Type|fieldSelector=metadata\.name.*(limit|timeoutSeconds)=a|(limit|timeoutSeconds)=a.*fieldSelector=metadata\.name)'
   reason: A read ignores a Content-Type. A list of one name with a malformed option gets 400, whereas Kubernetes forgets the name and denies it.
 - classes: [laxer]
-  request: '^(GET|HEAD) /openapi/v3/+(\?| )|^HEAD /(healthz|livez|readyz|version|api|api/v1|apis|apis/[^/ ?]+|apis/[^/ ?]+/[^/ ?]+)/?(\?| )'
-  reason: Health and discovery are also served for HEAD, and the index of OpenAPI with a trailing slash.
+  request: '^(GET|HEAD) /(openapi/v3|(healthz|livez|readyz)/\w+)/+(\?| )|^HEAD /(healthz|livez|readyz|version|api|api/v1|apis|apis/[^/ ?]+|apis/[^/ ?]+/[^/ ?]+)/?(\?| )'
+  reason: Health and discovery are also served for HEAD, and single checks and the index of OpenAPI with a trailing slash.
+- classes: [laxer]
+  detail: ': 20. against 404 the server could not find the requested resource'
+  request: '^GET /(api|apis/[^/]+)/[^/]+/watch/\w+/[^/ ?]+/?(\?| )'
+  reason: A path below /watch/ can name an object in all namespaces. It is authorized as a watch of them all with that name as its selector.
+- classes: [response]
+  detail: only Kontiki lists
+  request: 'w(a|%61)tch.*Accept: application/json;as=PartialObjectMetadataList'
+  reason: A watch that asks for a list of metadata gets each object's. Kubernetes ends it at its first event.
 - classes: [laxer]
   detail: '^daemonsets: .*strconv\.ParseInt'
   reason: A DaemonSet's obsolete annotation with its template's generation is overwritten, even if it is no number.
@@ -141,6 +155,10 @@
   request: apply-patch
   reason: In Kubernetes, an apply that gives up the count can reset it in more cases, such as after a write to the scale that changed nothing.
 - classes: [stored, response]
+  detail: ' is "2002-02-02T00:02:02Z" against null'
+  request: apply-patch
+  reason: An apply that gives a field's time in another zone shares that field. Kubernetes takes it for a change, and gives the field to the applier alone.
+- classes: [stored, response]
   detail: '^certificatesigningrequests: \.metadata\.'
   request: /approval
   reason: An approval changes no metadata. Kubernetes lets it.
@@ -153,3 +171,7 @@
   detail: '\.metadata\.finalizers\[\] is "'
   request: strategic-merge-patch
   reason: If a list repeats an entry, the order that Kubernetes gives it after a patch depends on the spare capacity of a Go slice.
+- classes: [stored, response]
+  detail: '\.metadata\.finalizers\[\] is "'
+  request: ^DELETE
+  reason: A deletion with a propagation policy may reorder the finalizers, whose order means nothing.

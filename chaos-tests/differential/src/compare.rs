@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::{
     case::{Case, Step},
-    execute::{Content, Outcome, Verdict},
+    execute::{Change, Content, Outcome, Verdict},
     finding::{Class, Finding},
 };
 
@@ -58,8 +58,12 @@ fn differences(step: &Step, ours: &Outcome, theirs: &Outcome) -> Vec<(Class, Str
     // If both refuse, it matters only that we get past an authorizer that stops the request in Kubernetes.
     if ours.verdict > theirs.verdict && (ours.verdict == Verdict::Allowed || matches!(theirs.code, 401 | 403)) {
         let is_update = matches!(step.method.as_str(), "PUT" | "PATCH");
-        let changes_nothing = is_update && ours.is_unchanged && theirs.verdict == Verdict::Refused;
-        let note = if changes_nothing { " without a change" } else { "" };
+        let note = match ours.change {
+            _ if !is_update || theirs.verdict != Verdict::Refused => "",
+            Change::None => " without a change",
+            Change::OwnersOrFinalizers => " for owners or finalizers",
+            Change::Other => "",
+        };
         return refusal(Class::Laxer, &format!("{}{note}", ours.code), theirs);
     }
     if theirs.verdict == Verdict::Allowed && ours.verdict != Verdict::Allowed {
@@ -145,7 +149,7 @@ mod tests {
             code: if verdict == Verdict::Allowed { 200 } else { 403 },
             content,
             stored,
-            is_unchanged: false,
+            change: Change::Other,
         }
     }
 

@@ -20,6 +20,8 @@ use crate::{
 /// The placeholder for the UID of the case's subject.
 const SUBJECT_UID: &str = "<uid subject>";
 
+const CLEANUP_FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";
+
 /// How long a patient run lets the servers' caches follow a write.
 const CACHE_DELAY: Duration = Duration::from_millis(60);
 
@@ -47,9 +49,18 @@ pub(crate) struct Outcome {
     pub(crate) content: Content,
     /// The subject after a write, or null.
     pub(crate) stored: Value,
-    /// Whether the response has the object as it was before the request.
     #[serde(skip)]
-    pub(crate) is_unchanged: bool,
+    pub(crate) change: Change,
+}
+
+/// How the object in a response differs from the one before the request.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Change {
+    None,
+    /// Only in what a garbage collector writes.
+    OwnersOrFinalizers,
+    #[default]
+    Other,
 }
 
 /// What a response says.
@@ -119,18 +130,44 @@ impl<'a> Run<'a> {
         let is_read = step.is_write() && verdict != Verdict::Denied;
         let stored = if is_read { self.read_subject()? } else { Value::Null };
         let content = content_of(self.server, step, &response);
-        let is_known = |object: &Value| *object == self.subject || self.server.world.contains(object);
-        let is_unchanged = matches!(&content, Content::Object(object) if is_known(object));
+        let change = if let Content::Object(object) = &content { self.change_to(object) } else { Change::Other };
         if is_read {
             self.subject = stored.clone();
         }
 
-        let outcome = Outcome { verdict, code: response.code, content, stored, is_unchanged };
+        let outcome = Outcome { verdict, code: response.code, content, stored, change };
         Ok((response, outcome))
     }
 
+    fn change_to(&self, object: &Value) -> Change {
+        let stripped = |object: &Value| {
+            let mut object = object.clone();
+            if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
+                metadata.retain(|field, _| field != "ownerReferences" && field != "finalizers");
+            }
+            object
+        };
+
+        let earlier = || self.server.world.iter().chain([&self.subject]);
+        let is_namesake = |earlier: &&Value| earlier["metadata"]["name"] == object["metadata"]["name"];
+        if earlier().any(|earlier| earlier == object) {
+            Change::None
+        } else if earlier().filter(is_namesake).any(|earlier| stripped(earlier) == stripped(object)) {
+            Change::OwnersOrFinalizers
+        } else {
+            Change::Other
+        }
+    }
+
     fn read_subject(&mut self) -> Result<Value> {
-        let Some(subject) = self.server.get(&self.case.subject)? else {
+        let path = &self.case.subject;
+        let mut subject = None;
+        self.server.wait_until(&format!("the cleanup of {path}"), |server| {
+            subject = server.get(path)?;
+            Ok(!subject.as_ref().is_some_and(is_being_cleaned_up))
+        })?;
+
+        let Some(subject) = subject else {
             self.is_subject_deleted = self.created.contains(&self.case.subject);
             return Ok(Value::Null);
         };
@@ -232,6 +269,13 @@ fn created_path(case: &Case, step: &Step, response: &Response) -> Option<String>
     (!case.subject.ends_with(&format!("/{name}"))).then(|| format!("{collection}/{escaped}"))
 }
 
+/// The API server itself finalizes a CustomResourceDefinition, a moment after its deletion.
+fn is_being_cleaned_up(object: &Value) -> bool {
+    let metadata = &object["metadata"];
+    let has_finalizer = items(&metadata["finalizers"]).iter().any(|name| name == CLEANUP_FINALIZER);
+    object["kind"] == "CustomResourceDefinition" && metadata["deletionTimestamp"].is_string() && has_finalizer
+}
+
 /// Takes one step towards an object's removal, and returns whether it is gone.
 fn remove(server: &mut Server, path: &str) -> Result<bool> {
     let mut delete = Step::new(ADMINISTRATOR, "DELETE", path);
@@ -239,13 +283,7 @@ fn remove(server: &mut Server, path: &str) -> Result<bool> {
     server.send(&delete, Pace::Fast)?;
     let Some(mut object) = server.get(path)? else { return Ok(true) };
 
-    // The API server itself finalizes a CustomResourceDefinition, by deleting its objects.
-    let finalizers = items(&object["metadata"]["finalizers"]).iter();
-    let kept = Vec::from_iter(
-        finalizers
-            .filter(|_| object["kind"] == "CustomResourceDefinition")
-            .filter(|name| text(name).starts_with("customresourcecleanup")),
-    );
+    let kept = Vec::from_iter(is_being_cleaned_up(&object).then_some(CLEANUP_FINALIZER));
     let patch = Body::MergePatch(json!({ "metadata": { "finalizers": kept } }));
     server.send(&Step::new(ADMINISTRATOR, "PATCH", path).with_body(patch), Pace::Fast)?;
 

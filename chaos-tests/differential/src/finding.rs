@@ -52,8 +52,11 @@ struct Known {
     reason: String,
 }
 
+/// It is read when needed, so a new entry needs no build.
 static KNOWN: LazyLock<Vec<Known>> = LazyLock::new(|| {
-    let entries: Vec<Entry> = serde_saphyr::from_str(include_str!("../data/known.yaml")).expect("known.yaml is a list");
+    let file = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/data/known.yaml"));
+    let entries: Vec<Entry> =
+        serde_saphyr::from_str(&file.expect("known.yaml is committed")).expect("known.yaml is a list");
     let compile = |pattern: &str| Regex::new(pattern).expect("known.yaml has valid patterns");
     let known = entries.into_iter().map(|entry| Known {
         classes: entry.classes,
@@ -69,10 +72,13 @@ static PARTICULARS: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r#"\S+ ("\S*" )?is forbidden|: (Invalid|Unsupported) value.*?: |"(\\.|[^"])*"?|\[[^\]]*\]|\{.*\}|\b\d{1,2}\b|\d{4,}|(\.?spec\.)?(jobTemplate\.spec\.)?\.?template\.?"#).expect("the pattern is valid")
 });
 
+/// A response in YAML wraps its message.
+static WHITESPACE: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"\s+").expect("the pattern is valid"));
+
 impl Finding {
     pub(crate) fn new(class: Class, detail: String, case: &Case, step: usize) -> Self {
         let resource = case.subject.rsplit('/').nth(1).unwrap_or_default();
-        let detail = format!("{resource}: {}", detail.replace('\n', " "));
+        let detail = format!("{resource}: {}", WHITESPACE.replace_all(&detail, " "));
         let request = case.steps[step].summary();
 
         let matches = |known: &&Known| {
