@@ -12,7 +12,7 @@ use kontiki_access::cluster::clusters;
 use kontiki_admin::{
     backup, doctor, image,
     kubeconfig::{self, KubeconfigArgs},
-    leave, network,
+    network,
     recover::{self, RecoverArgs},
     revoke::{self, RevokeArgs},
     rotate::{self, RotateArgs},
@@ -126,7 +126,7 @@ enum Command {
     /// Stand in for envtest's kube-apiserver
     #[command(hide = true)]
     KubeApiserver(Box<envtest::kube_apiserver::KubeApiserverArgs>),
-    /// Remove this master from its cluster and stop it
+    /// Remove this master from its cluster, and delete the cluster's keys here
     Leave {
         /// The master's directory
         #[arg(long, default_value = "/var/lib/kontiki/server", env = "KONTIKI_SERVER_DIR")]
@@ -299,7 +299,7 @@ fn run(command: Command) -> Result<bool> {
         Command::Monitoring(file) => print(&file.text()),
         Command::ManPages { dir } => manual::write_pages(&dir),
         Command::Recover(args) => block_on(recover::run(&args, &mut say)),
-        Command::Leave { dir } => block_on(leave::run(&dir)).map(|text| say(&text)),
+        Command::Leave { dir } => block_on(crate::install::uninstall::leave_cluster(&dir, &mut say)),
         Command::RenewAuthorities { dir } => kontiki_master::renew_authorities(&dir).map(|text| say(&text)),
         Command::Proxy(args) => proxy::run(args),
         Command::IngressProxy(args) => ingress_proxy::run(&args),

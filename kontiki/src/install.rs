@@ -6,6 +6,7 @@
 use std::{ffi::OsString, fs, os::unix::fs::MetadataExt as _, path::Path};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use kontiki_access::leaving;
 use kontiki_admin::volume::lost_site;
 use kontiki_agent::AgentArgs;
 use kontiki_config::Service;
@@ -190,11 +191,32 @@ impl Installation<'_> {
             }
             // If this installation is undone, a backup of its cluster would make later restores ambiguous.
             self.upload_hold = Some(kontiki_master::hold_uploads(&args.dir)?);
+        } else {
+            self.rejoin_if_needed(args, say).await?;
         }
         let master = Master::load(&args.dir)?.context("the master's identity is gone")?;
         let verb = self.start(Service::Server, &args.dir, &[], say).await?;
         readiness::master(self.manager, args, &master, say).await?;
         say(&format!("Master {} {verb} ready", master.name));
+        Ok(())
+    }
+
+    /// Uses the token for a master that has lost its place in the cluster, or its data.
+    async fn rejoin_if_needed(&self, args: &ServerArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
+        let master = Master::load(&args.dir)?.context("the master's identity is gone")?;
+        if !kontiki_master::must_rejoin(args, &master).await? {
+            return Ok(());
+        }
+
+        let was_running = self.manager.state(Service::Server)?.is_running();
+        self.manager.stop(Service::Server).await?;
+        if let Err(error) = kontiki_master::rejoin_with_token(args).await {
+            if was_running {
+                self.manager.restart(Service::Server).await?;
+            }
+            return Err(error);
+        }
+        say(&format!("Master {} has rejoined as a new member; its former data is set aside", master.name));
         Ok(())
     }
 
@@ -204,6 +226,11 @@ impl Installation<'_> {
         if !self.modules.is_empty() {
             write(MODULES, &format!("{}\n", self.modules.join("\n")), 0o644)?;
         }
+        // Only now, since an agent runs its pods even without valid certificates.
+        if !self.is_new_node {
+            kontiki_agent::check_certificates(args, &node).await?;
+        }
+
         let name = &node.name;
         let lack = readiness::node(self.manager, args, &node, say).await?;
         say(&match lack {
@@ -241,6 +268,9 @@ impl Installation<'_> {
         inputs.extend(master.and_then(|args| args.master.advertise_address).map(|address| address.to_string()));
         // The agent inherits it.
         inputs.extend(self.plan.server.as_ref().and_then(|args| args.external_address).map(|it| it.to_string()));
+        // The agent reserves nothing for a master that has left.
+        let master_dir = self.plan.agent.as_ref().and_then(|args| args.server_dir.as_deref());
+        inputs.extend(master_dir.is_some_and(leaving::is_done).then(|| "left".to_owned()));
         inputs.extend(self.plan.files_of(service).into_iter().map(|file| fs::read_to_string(file).unwrap_or_default()));
         inputs.extend(identity.iter().map(|name| fs::read_to_string(dir.join(name)).unwrap_or_default()));
         let stamp = join::token::hash(&serde_json::to_vec(&inputs)?);
@@ -285,7 +315,7 @@ impl Installation<'_> {
                         true => "The former configuration is back in force.".to_owned(),
                         false => format!(
                             "kontiki-{} is down: it does not start with its files as they were before this command either. \
-                             Correct them, and repeat this command.",
+                             Follow the advice in its log, or correct them and repeat this command.",
                             service.name()
                         ),
                     };
@@ -294,7 +324,7 @@ impl Installation<'_> {
                 (Service::Server, None, Some(args), _) => {
                     let node = plan.agent.as_ref().filter(|_| self.is_new_node);
                     has_left = self.is_new_master && uninstall::leave(&args.dir, node).await.is_ok();
-                    uninstall::remove_master(self.manager, args).await?;
+                    uninstall::remove_master(self.manager, &args.dir).await?;
                     if has_left && args.join.is_some() {
                         outcome = "Nothing was installed. This master had joined, and has left again.".to_owned();
                     } else if !self.is_new_master {

@@ -11,6 +11,7 @@ pub mod etcd;
 pub mod external_address;
 pub mod k3s_switches;
 pub mod kubeconfig;
+pub mod leaving;
 pub mod objects;
 pub mod output;
 pub mod peers;

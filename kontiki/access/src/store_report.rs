@@ -18,6 +18,10 @@ use crate::{
     vip_record,
 };
 
+/// The advice for silent masters that starting them does not help.
+pub const MOVED_OR_LOST: &str = "if the masters' addresses have changed, give each the others' with --peer NAME=ADDRESS; \
+    if they are lost for good, see `kontiki recover --help`";
+
 /// Members are asked at slightly different moments, so under load each seems a little behind.
 const LAG_MAX: u64 = 1000;
 

@@ -338,7 +338,7 @@ async fn restore(args: &RestoreArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     let settings = backup.settings(&args.dir.join(restore::FILES_DIR), |_| true)?;
     backup.left_out().inspect(|text| say(text));
     say(&format!(
-        "{dir} holds the new master {}. Start it with `kontiki server --dir {dir}`; further masters join it with a token.",
+        "{dir} holds the new master {}. Start it with `kontiki install server --dir {dir}`; further masters join it with a token.",
         master.name,
         dir = args.dir.display()
     ));

@@ -1,43 +1,254 @@
-//! `kontiki leave`: removes a master from its cluster and stops it.
+//! `kontiki leave`: removes a master from its cluster, and deletes the cluster's keys and data in its directory.
 //!
 //! The directory is marked first, so that the process knows that its removal is intentional and does not rejoin, now or
 //! at a later start. The mark records the request, not its success: only the cluster knows its membership, and with two
-//! masters this data may be the only copy.
+//! masters this data may be the only copy. So nothing is deleted until a quorum lists the members without this one, and another
+//! master has served a request, which it cannot do without the keys.
 
-use std::path::Path;
+use std::{fs, net::SocketAddr, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use kontiki_access::{output::counted, target::Target};
-use kontiki_host::{files, shutdown};
-use kontiki_master::leaving::MARK;
-use kontiki_pki::identity::Master;
+use client::control_plane::LABEL;
+use k8s_openapi::api::core::v1::Node;
+use kontiki_access::{admin::MasterDir, api_access::ApiAccess, etcd, leaving, output::counted};
+use kontiki_host::{
+    files::{self, PathContext as _},
+    shutdown,
+};
+use kontiki_pki::{
+    Pair,
+    identity::Master,
+    records::{self, MASTERS},
+};
+use kube::{
+    Api,
+    api::{Patch, PatchParams},
+};
+use proto::etcdserverpb::Member;
+use serde_json::json;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
-/// Removes the master of this directory from its cluster.
+/// How long the others may take to elect a leader, and this master's process to exit.
+const TIMEOUT: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// What a master's directory loses, in this order. Without the first it holds no master, so a repeated command deletes the rest.
+const DELETED_FILES: [&str; 5] = ["master.json", "master.key", "rejoining.json", "started", "peers.json"];
+const DELETED_DIRS: [&str; 3] = ["pki", "tokens", "data"];
+
+/// Removes the master of this directory from its cluster. It also finishes that for a master that is no member any more.
 pub async fn run(dir: &Path) -> Result<String> {
-    let stop = shutdown::on_signal();
-    let master = Master::load(dir)?
-        .with_context(|| format!("{} holds no master: run this on one, with its --dir", dir.display()))?;
-    let target = Target::of_master(dir, &master)?;
-    let (_, url) = target.masters.first().context("a master has a URL")?;
-    let members = target.access.members(url, true).await;
-    let instead = format!("If it is sick or cut off, run `etcdctl member remove {:x}` at another", master.member_id);
-    let members = members.with_context(|| format!("the master does not respond at {url}: is it running? {instead}"))?;
-    ensure!(
-        members.len() > 1,
-        "{} is the only master: to delete the cluster, stop it and remove its directory",
-        master.name
-    );
-    files::write_durably(&dir.join(MARK), b"this master was told to leave its cluster\n", 0o600)?;
-    let removed = stop.run_until_cancelled(target.access.remove_member(url, master.member_id)).await;
-    if let Err(error) = removed.unwrap_or_else(|| bail!("interrupted before the response arrived")) {
-        std::fs::remove_file(dir.join(MARK)).context("cannot remove the marker file `left`")?;
-        return Err(error).context("the cluster did not remove this master");
+    if leaving::is_done(dir) {
+        let _lock = files::lock_with_timeout(dir).await?;
+        delete_keys_and_data(dir)?;
+        return Ok("This master has left already, and the cluster's keys and data are deleted here.".to_owned());
     }
+
+    let stop = shutdown::on_signal();
+    let Some(membership) = Membership::read(dir).await? else {
+        bail!(
+            "this is the only master, or it is down and knows no other. `kontiki uninstall --purge` deletes a cluster"
+        );
+    };
+    membership.end(&stop).await?;
+
+    let name = &membership.own.master.name;
+    let cleaned = stop.run_until_cancelled(membership.clean_up()).await.unwrap_or_else(|| bail!("interrupted"));
+    cleaned.with_context(|| format!("{name} has left, but still has the cluster's keys: repeat this command"))?;
+
+    let remaining = membership.others().count();
     Ok(format!(
-        "{} has left; {} {}. Its process exits by itself; {} is not needed any more.",
-        master.name,
-        counted(members.len() - 1, "master"),
-        if members.len() == 2 { "remains" } else { "remain" },
-        dir.display()
+        "{name} has left; {} {}. The cluster's keys and data are deleted here.",
+        counted(remaining, "master"),
+        if remaining == 1 { "remains" } else { "remain" },
     ))
+}
+
+/// The members of a cluster that has other masters than the one of a directory, as a quorum lists them.
+pub struct Membership {
+    /// The master of that directory, which may be no member any more.
+    pub own: MasterDir,
+    access: etcd::Access,
+    /// The etcd port that has responded.
+    url: String,
+    members: Vec<Member>,
+}
+
+impl Membership {
+    /// Asks the master of this directory, or else the others that it knows. `None` for the only master, running or not.
+    pub async fn read(dir: &Path) -> Result<Option<Self>> {
+        let own = MasterDir::load(dir)?
+            .with_context(|| format!("{} holds no master: run this on one, with its --dir", dir.display()))?;
+        let access = own.etcd_access()?;
+        let others = kontiki_master::other_stores(dir, &own.master);
+
+        for url in [own.master.url(own.master.ports.client)].into_iter().chain(others.clone()) {
+            if let Ok(members) = members_at(&access, &url, &own.master).await {
+                let membership = Self { own, access, url, members };
+                let has_others = membership.others().next().is_some();
+                return Ok(has_others.then_some(membership));
+            }
+        }
+        ensure!(
+            others.is_empty(),
+            "no master with a quorum responds: start a majority of them. After a restore or a recovery, first rejoin with \
+             `kontiki install server --join URL --token TOKEN`"
+        );
+        Ok(None)
+    }
+
+    fn others(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| member.id != self.own.master.member_id)
+    }
+
+    /// Marks the directory, and removes its master from the cluster if it is a member. Its process then exits by itself.
+    pub async fn end(&self, stop: &CancellationToken) -> Result<()> {
+        let MasterDir { dir, master, .. } = &self.own;
+        leaving::request(dir)?;
+        if !is_member(master, &self.members) {
+            return Ok(());
+        }
+
+        let removed = stop.run_until_cancelled(self.access.remove_member(&self.url, master.member_id)).await;
+        if let Err(error) = removed.unwrap_or_else(|| bail!("interrupted before the response arrived")) {
+            leaving::forget(dir)?;
+            return Err(error).context("the cluster did not remove this master");
+        }
+        Ok(())
+    }
+
+    /// Takes the role from the master's Node, and deletes the keys and the data once the cluster works without them.
+    async fn clean_up(&self) -> Result<()> {
+        let MasterDir { dir, master, .. } = &self.own;
+        let _lock = retry(async || files::lock(dir)).await.context("its process has not exited: stop it")?;
+        let is_same = Master::load(dir)?.is_some_and(|now| now.member_id == master.member_id);
+        ensure!(is_same, "it has rejoined meanwhile");
+
+        let servers = retry(async || self.remaining_apis().await).await?;
+        let remove_role = async || timeout(REQUEST_TIMEOUT, self.remove_node_role(servers.clone())).await?;
+        retry(remove_role).await.context("no other master serves the API")?;
+        delete_keys_and_data(dir)
+    }
+
+    /// The URLs of the other masters' API servers, from one whose quorum confirms that this master is no member.
+    async fn remaining_apis(&self) -> Result<Vec<String>> {
+        let master = &self.own.master;
+        let own = SocketAddr::new(master.address, master.ports.api);
+
+        for url in self.others().flat_map(|member| &member.client_urls) {
+            let Ok(members) = members_at(&self.access, url, master).await else { continue };
+            ensure!(!is_member(master, &members), "the cluster still lists it as a member");
+
+            let rows = self.access.kv(url)?.range(records::all(MASTERS)).await?.into_inner().kvs;
+            let mut addresses = records::api_addresses(&rows, own)?;
+            addresses.retain(|address| *address != own.to_string());
+            ensure!(!addresses.is_empty(), "no other master has published its address");
+            return Ok(addresses.iter().map(|address| format!("https://{address}")).collect());
+        }
+        bail!("no other master responds with a quorum")
+    }
+
+    async fn remove_node_role(&self, servers: Vec<String>) -> Result<()> {
+        let MasterDir { dir, master, keys } = &self.own;
+        let identity = Some(Pair::load(&dir.join("pki"), "admin")?);
+        let access = ApiAccess { servers, authority: keys.cluster_bundle(), identity, token: None, plugin: None };
+        let nodes: Api<Node> = Api::all(access.client("kontiki-leave").await?);
+
+        let patch = Patch::Merge(json!({ "metadata": { "labels": { LABEL: null } } }));
+        match nodes.patch(&master.name, &PatchParams::default(), &patch).await {
+            // A master need not have a Node.
+            Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
+            patched => Ok(patched.map(drop)?),
+        }
+    }
+}
+
+/// The members, as a quorum lists them. A restored copy has the same CAs, and may run where another master once was.
+async fn members_at(access: &etcd::Access, url: &str, master: &Master) -> Result<Vec<Member>> {
+    let cluster_id = access.status(url).await?.header.map(|header| header.cluster_id);
+    ensure!(cluster_id == Some(master.settings.cluster_id), "{url} belongs to another cluster");
+    access.members(url, true).await
+}
+
+fn is_member(master: &Master, members: &[Member]) -> bool {
+    members.iter().any(|member| member.id == master.member_id)
+}
+
+/// Repeats a step until it succeeds, or [`TIMEOUT`] has passed.
+async fn retry<T>(step: impl AsyncFn() -> Result<T>) -> Result<T> {
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        match step().await {
+            Err(_) if Instant::now() < deadline => sleep(PAUSE).await,
+            result => return result,
+        }
+    }
+}
+
+/// Manifests, encrypted backups, audit logs and data that was set aside stay: they hold no key, and may exist only here.
+fn delete_keys_and_data(dir: &Path) -> Result<()> {
+    for name in DELETED_FILES {
+        files::remove_durably(&dir.join(name))?;
+    }
+    for path in DELETED_DIRS.map(|name| dir.join(name)).iter().filter(|path| path.exists()) {
+        fs::remove_dir_all(path).cannot("remove", path)?;
+    }
+    fs::File::open(dir).and_then(|dir| dir.sync_all()).cannot("flush", dir)
+}
+
+#[cfg(test)]
+mod tests {
+    use kontiki_access::peers::{self, Peers};
+    use kontiki_pki::{Authorities, identity, keys::Keys};
+
+    use super::*;
+
+    /// The directory of a master that is down. Nothing listens on its ports.
+    fn stopped_master() -> (tempfile::TempDir, Master) {
+        let dir = tempfile::tempdir().unwrap();
+        let mut master = Master::sample();
+        master.address = [127, 0, 0, 1].into();
+        master.ports.client = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+
+        let keys = Keys::new(Authorities::generate(1).unwrap().pairs(), identity::service_account_key().unwrap());
+        kontiki_master::save(dir.path(), &master, &keys, &[7; 32]).unwrap();
+        for name in ["data", "backups", "manifests", "data.diverged-1"] {
+            fs::create_dir(dir.path().join(name)).unwrap();
+        }
+        (dir, master)
+    }
+
+    fn names_in(dir: &Path) -> Vec<String> {
+        let entries = fs::read_dir(dir).unwrap();
+        let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+        names.sort();
+        names
+    }
+
+    #[tokio::test]
+    async fn a_mark_alone_is_no_reason_to_delete_anything() {
+        let (dir, master) = stopped_master();
+        let dir = dir.path();
+        leaving::request(dir).unwrap();
+        assert!(run(dir).await.unwrap_err().to_string().contains("only master"));
+
+        let peers = Peers { stores: vec![master.url(master.ports.client)], apis: Vec::new() };
+        files::write_json(&dir.join(peers::FILE), &peers).unwrap();
+        assert!(run(dir).await.unwrap_err().to_string().contains("no master with a quorum"));
+        assert!(["master.json", "master.key", "pki", "data"].iter().all(|name| dir.join(name).exists()));
+    }
+
+    #[tokio::test]
+    async fn an_interrupted_deletion_is_finished_and_spares_what_may_exist_only_here() {
+        let (dir, _) = stopped_master();
+        let dir = dir.path();
+        leaving::request(dir).unwrap();
+        fs::remove_file(dir.join("master.json")).unwrap();
+
+        run(dir).await.unwrap();
+
+        assert_eq!(names_in(dir), ["backups", "data.diverged-1", "left", "lock", "manifests"]);
+    }
 }

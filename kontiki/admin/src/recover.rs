@@ -68,8 +68,8 @@ pub async fn run(args: &RecoverArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
         return Ok(());
     }
     say(&format!(
-        "Recovered. Start this master with `kontiki server --dir {}`, and the others with --join and --token: one that still has \
-         its data sets that aside. The data of this master as it was is in {}.",
+        "Recovered. Start this master with `kontiki install server --dir {}`. Add --join and --token on the others, \
+         which then set their data aside. The data of this master as it was is in {}.",
         dir.display(),
         dir.join(BEFORE).display()
     ));

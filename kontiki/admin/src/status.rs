@@ -11,7 +11,7 @@ use kontiki_access::{
     culprits::GroupReport,
     objects,
     output::Output,
-    store_report::{self, MemberReport, Role, StoreReport},
+    store_report::{self, MOVED_OR_LOST, MemberReport, Role, StoreReport},
     target::Target,
 };
 use kontiki_host::{flags::long_duration, release, text::align};
@@ -227,7 +227,7 @@ async fn read_workload(connection: &Connection, report: &StoreReport, workload: 
     }
     Err(anyhow!(
         "the current state is not known: a majority of the masters is needed, and these are silent: {}. \
-         To continue, {restart}; if they are lost for good, see `kontiki recover --help`",
+         To continue, {restart}; {MOVED_OR_LOST}",
         silent.join(", ")
     ))
 }

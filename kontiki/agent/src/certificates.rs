@@ -35,6 +35,9 @@ const TRY_AGAIN: Duration = Duration::from_secs(30);
 const MONTH: SignedDuration = SignedDuration::from_hours(30 * 24);
 const AUTHORITIES: &str = "cluster-ca.crt";
 const TRUST: &str = "trust.json";
+/// The repair for certificates that no master renews any more.
+pub(crate) const JOIN_AGAIN: &str = "get a token from `kontiki token create` on a master, and run \
+    `kontiki install agent --join URL --token TOKEN` here, or give those flags to `kontiki agent`";
 
 /// The way to the masters.
 pub(crate) struct Link {
@@ -273,6 +276,8 @@ fn warn(valid: Validity, error: &anyhow::Error) {
     let (until, error) = (valid.until, format!("{error:#}"));
     if let Some(warning) = valid.clock_warning(clock::now()) {
         tracing::warn!(error, "{warning}");
+    } else if until <= clock::now() {
+        tracing::warn!(%until, error, "this node's certificates have expired: {JOIN_AGAIN}");
     } else if until.duration_since(clock::now()) < MONTH {
         tracing::warn!(%until, error, "this node's certificates expire soon, and no master renews them");
     } else {

@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     args::AgentArgs,
-    certificates::{Certificates, Standing},
+    certificates::{Certificates, JOIN_AGAIN, Standing},
 };
 
 /// How long a node that may still be fine tries a token for another CA than the one that signed its certificate.
@@ -112,7 +112,7 @@ pub async fn own_node(args: &AgentArgs) -> Result<Node> {
         }
         (Some(node), Err(error), None) => {
             let error = format!("{error:#}");
-            tracing::warn!(error, "this node's certificates are not valid: start it once with --join and --token");
+            tracing::warn!(error, "this node's certificates are not valid: {JOIN_AGAIN}");
             Ok(node)
         }
         (None, _, None) => bail!(
@@ -121,6 +121,23 @@ pub async fn own_node(args: &AgentArgs) -> Result<Node> {
             args.dir.display()
         ),
     }
+}
+
+/// Fails if the node's certificates have expired, or if a master refuses them.
+pub async fn check_certificates(args: &AgentArgs, node: &Node) -> Result<()> {
+    let certificates = Certificates::load(&args.dir)?;
+    if let Err(error) = certificates.check() {
+        bail!("this node's certificates are not valid ({error:#}): {JOIN_AGAIN}");
+    }
+    match certificates.standing(masters(args, node)?).await? {
+        Standing::Revoked(why) => bail!("the cluster refuses this node's certificate: {why}"),
+        Standing::Accepted | Standing::Unknown => Ok(()),
+    }
+}
+
+/// The masters of `--master`, or else those that the node knows.
+pub fn masters(args: &AgentArgs, node: &Node) -> Result<Vec<SocketAddr>> {
+    if args.masters.is_empty() { crate::known_masters::all(&args.dir, node) } else { Ok(args.masters.clone()) }
 }
 
 /// The address that the flags or the local master prescribe.
@@ -160,10 +177,8 @@ fn moved(args: &AgentArgs, via: Option<&Via>, mut node: Node) -> Result<Node> {
 }
 
 async fn join_if_refused(args: &AgentArgs, via: &Via, node: Node, certificates: &Certificates) -> Result<Node> {
-    let masters =
-        if args.masters.is_empty() { crate::known_masters::all(&args.dir, &node)? } else { args.masters.clone() };
     let names_other_ca = || token(args).is_ok_and(|token| !token.pins_one_of(&certificates.client_authority()));
-    match certificates.standing(masters).await? {
+    match certificates.standing(masters(args, &node)?).await? {
         Standing::Revoked(why) => {
             tracing::warn!(why, "joining again with the token");
             join(args, via, Some(&node), Keys::New).await.context("this node's certificate is revoked")

@@ -17,7 +17,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const STORED_MAX: usize = 16;
 
 /// The masters of the node's join, and those that it has seen since.
-pub fn all(dir: &Path, node: &Node) -> Result<Vec<SocketAddr>> {
+pub(crate) fn all(dir: &Path, node: &Node) -> Result<Vec<SocketAddr>> {
     Ok(joined(node.master_addresses()?, stored(dir)))
 }
 

@@ -4,7 +4,7 @@ mod args;
 mod certificates;
 mod joining;
 mod kernel_parameters;
-pub mod known_masters;
+mod known_masters;
 mod outage;
 mod reservation;
 mod run;
@@ -13,7 +13,7 @@ mod systemd;
 mod upgrade;
 
 pub use args::AgentArgs;
-pub use joining::own_node;
+pub use joining::{check_certificates, masters, own_node};
 pub use run::cluster_ranges;
 pub use run::{KUBELET_PORT, clean_up, is_accepted, run};
 

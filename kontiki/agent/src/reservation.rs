@@ -4,6 +4,7 @@
 //! configuration file would keep an earlier release from starting after a rollback.
 
 use anyhow::{Result, ensure};
+use kontiki_access::leaving;
 use kontiki_host::{files, memory};
 use node_agent::LocalMaster;
 
@@ -23,7 +24,7 @@ pub(crate) fn local_master(args: &AgentArgs) -> Result<Option<LocalMaster>> {
         "--reserve-for-master needs a master on this machine: name its directory with --server-dir, or leave the flag out"
     );
     let reserves = args.reserve_for_master.unwrap_or_else(|| args.dir.join(MARKER).exists());
-    let Some(dir) = &args.server_dir else { return Ok(None) };
+    let Some(dir) = args.server_dir.as_ref().filter(|dir| !leaving::is_done(dir)) else { return Ok(None) };
     let [wanted, reserved] = memory::reservation_files(dir);
     if !reserves && reserved.exists() {
         files::remove_durably(&reserved)?;
@@ -62,5 +63,10 @@ mod tests {
         std::fs::write(&reserved, "1").unwrap();
         local_master(&args(&format!("--server-dir={} --reserve-for-master=false", dir.path().display()))).unwrap();
         assert!(!reserved.exists(), "the master would keep to a reservation that cannot grow");
+
+        let beside_master = args(&format!("--server-dir={} --reserve-for-master", dir.path().display()));
+        assert!(local_master(&beside_master).unwrap().is_some());
+        leaving::request(dir.path()).unwrap();
+        assert!(local_master(&beside_master).unwrap().is_none(), "the master has left");
     }
 }

@@ -69,6 +69,9 @@ pub struct ServerArgs {
     /// A free address on the masters' link, which the leader holds for the API; give every master the same
     #[arg(long, value_name = "ADDRESS")]
     pub api_vip: Option<IpAddr>,
+    /// How long a stopping master keeps serving while /readyz fails, so that a load balancer can drop it
+    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = shutdown_delay)]
+    pub shutdown_delay_duration: Duration,
     /// Another master's name and new address, if all masters have moved; repeatable
     #[arg(long = "peer", value_name = "NAME=ADDRESS", value_delimiter = ',', value_parser = peer)]
     pub(crate) peers: Vec<(String, SocketAddr)>,
@@ -233,6 +236,14 @@ fn grace_period(text: &str) -> Result<Duration> {
     Ok(period)
 }
 
+/// Kontiki's own clients need a second for their probes. systemd waits 30 minutes for a whole shutdown.
+fn shutdown_delay(text: &str) -> Result<Duration> {
+    let delay = apimachinery::duration::parse(text).map_err(anyhow::Error::msg)?;
+    let allowed = Duration::from_secs(1)..=Duration::from_secs(600);
+    ensure!(allowed.contains(&delay), "it must be between 1s and 10m");
+    Ok(delay)
+}
+
 /// An IP address or a DNS name, in canonical form.
 fn tls_san(text: &str) -> Result<String, String> {
     if let Ok(address) = text.parse::<IpAddr>() {
@@ -271,6 +282,12 @@ mod tests {
     fn a_grace_period_is_no_shorter_than_the_agents_can_serve() {
         assert_eq!(grace_period("50s").unwrap(), Duration::from_secs(50));
         assert!(["9s", "0", "2h", "40", "soon"].iter().all(|text| grace_period(text).is_err()));
+    }
+
+    #[test]
+    fn a_shutdown_delay_leaves_time_for_the_probes_of_clients() {
+        assert_eq!(shutdown_delay("1m30s").unwrap(), Duration::from_secs(90));
+        assert!(["0s", "500ms", "11m", "10", "-5s"].iter().all(|text| shutdown_delay(text).is_err()));
     }
 
     #[test]

@@ -4,6 +4,7 @@ use std::{net::IpAddr, path::Path};
 
 use anyhow::{Result, bail, ensure};
 use controllers::load_balancer::Pool;
+use kontiki_access::leaving;
 use kontiki_host::{files, machine, networks};
 use kontiki_pki::{
     Authorities,
@@ -232,6 +233,7 @@ pub fn save(dir: &Path, master: &Master, keys: &Keys, master_key: &[u8; 32]) -> 
     keys.save(&pki)?;
     issue_all(master, keys, &pki)?;
     files::write_durably(&dir.join("master.key"), master_key, 0o600)?;
+    leaving::forget(dir)?;
     master.save(dir)
 }
 

@@ -111,8 +111,9 @@ async fn preview(
                 urls.map(|url| url.trim_start_matches("https://").to_owned()).collect()
             }
         };
+        let members = (role == Role::Master).then(|| service.members().iter().map(|member| member.id).collect());
         let addresses = kontiki_host::machine::addresses().map(|(address, _)| address).collect();
-        anyhow::Ok(Preview { ranges: Ranges::of(&service.settings), masters, addresses })
+        anyhow::Ok(Preview { ranges: Ranges::of(&service.settings), masters, addresses, members })
     };
     answer_or_defer(describe.await)
 }

@@ -2,7 +2,7 @@
 //!
 //! A member that was removed, or has lost acknowledged data, must not continue under its old ID. It joins as a new
 //! member and copies the state from the others. After corruption it does so automatically, with its existing
-//! certificates; after a removal, only if it was started with a token.
+//! certificates; after a removal, only with a token, from its flags or those of `kontiki install`.
 //!
 //! Its data may be the best remaining copy, so it is left untouched until a quorum has admitted the new member, however
 //! long that takes.
@@ -32,7 +32,7 @@ use kontiki_pki::{
     Pair,
     identity::Master,
     join::{
-        MasterResponse,
+        MasterResponse, preview,
         token::{self, Role, Token},
     },
     keys::Keys,
@@ -56,6 +56,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 const PAUSE: BackOff = BackOff::millis(1000, 10_000);
 /// How often a master that waits says so.
 const SAY_EVERY: Duration = Duration::from_secs(60);
+const WITH_TOKEN: &str = "get a token from `kontiki token create --role master` on another master, and run \
+    `kontiki install server --join URL --token TOKEN` here, or give those flags to `kontiki server`";
 
 /// What a master lost.
 #[derive(Debug)]
@@ -125,7 +127,8 @@ fn started(master: &Master) -> String {
     format!("{:016x}\n", master.member_id)
 }
 
-/// Keeps `peers.json` up to date: it is outside the data, so that it is there when the data is not.
+/// Keeps `peers.json` up to date: it is outside the data, so that it is there when the data is not. Forgets a rejoining
+/// that has become needless.
 pub(crate) async fn remember_peers(dir: PathBuf, service: Arc<JoinService>) -> Result<()> {
     let mut known = Peers::load(&dir);
     let mut ticks = tokio::time::interval(LOOK_EVERY);
@@ -138,6 +141,11 @@ pub(crate) async fn remember_peers(dir: PathBuf, service: Arc<JoinService>) -> R
         let stores: Vec<String> = others.flat_map(|member| member.client_urls).collect();
         // Nobody is heard of where no quorum is: what was known is the better answer then.
         let Ok(masters) = service.masters().await else { continue };
+        // A quorum serves this member, so data that seemed damaged at an earlier start is not.
+        if let Err(error) = give_up(&dir) {
+            tracing::warn!(error = format!("{error:#}"), "cannot forget an earlier attempt to rejoin");
+        }
+
         let own = service.api_address.to_string();
         let apis = masters.into_iter().filter(|api| *api != own).map(|api| format!("https://{api}")).collect();
         let found = Peers { stores, apis };
@@ -191,6 +199,13 @@ impl Rejoining {
         let begun = Self { former: former.member_id, differs, member, admission: None };
         begun.save(dir)?;
         Ok(begun)
+    }
+
+    /// Gets the new member admitted, and makes the directory its own.
+    async fn complete(mut self, args: &ServerArgs, by_itself: bool) -> Result<()> {
+        self.admission = Some(self.until_admitted(args, by_itself).await?);
+        self.save(&args.dir)?;
+        finish(&args.dir)
     }
 
     /// Asks until the cluster admits the new member; only once where somebody removed the old one, who can give another token.
@@ -270,16 +285,38 @@ pub(crate) async fn rejoin(args: &ServerArgs, master: &Master, loss: Loss) -> Re
         Loss::Differs => tracing::error!("this master's state differs from the leader's"),
         Loss::Damaged(error) => tracing::error!(error = format!("{error:#}"), "this master's data is damaged"),
     }
+
+    // Also without anybody to ask: the file tells `kontiki install` that this master needs a token.
+    let begun = Rejoining::begin(&args.dir, master, differs);
     let has_token = args.join.is_some() && args.token.is_some();
     let has_peers = by_itself && !Peers::load(&args.dir).apis.is_empty();
     if !has_token && !has_peers {
         return Err(what_to_do(&args.dir, loss));
     }
-    let mut rejoining = Rejoining::begin(&args.dir, master, differs)?;
-    rejoining.admission = Some(rejoining.until_admitted(args, by_itself).await?);
-    rejoining.save(&args.dir)?;
-    finish(&args.dir)?;
+    begun?.complete(args, by_itself).await?;
     Master::load(&args.dir)?.context("the new member's master.json is gone")
+}
+
+/// Whether this master needs its `--token`: it has found its place or its data lost, or the cluster at `--join` does not list it.
+///
+/// It may never notice the latter by itself, as when that cluster was restored at another address.
+pub async fn must_rejoin(args: &ServerArgs, master: &Master) -> Result<bool> {
+    let (Some(url), Some(token)) = (&args.join, &args.token) else { return Ok(false) };
+    match Rejoining::load(&args.dir)? {
+        // Its next start finishes that.
+        Some(Rejoining { admission: Some(_), .. }) => Ok(false),
+        Some(begun) if begun.former == master.member_id => Ok(true),
+        _ => {
+            let members = preview::members(url, &token::from_flag(token)?).await;
+            Ok(members.is_some_and(|members| !members.contains(&master.member_id)))
+        }
+    }
+}
+
+/// Joins as a new member with `--join` and `--token`, and sets the data aside.
+pub(crate) async fn with_token(args: &ServerArgs, master: &Master) -> Result<()> {
+    let differs = matches!(known_loss(&args.dir, master)?, Some(Loss::Differs));
+    Rejoining::begin(&args.dir, master, differs)?.complete(args, false).await
 }
 
 /// Why a master that knows nobody to ask has stopped.
@@ -288,18 +325,17 @@ fn what_to_do(dir: &Path, loss: Loss) -> anyhow::Error {
     match loss {
         Loss::Damaged(error) => error.context(format!(
             "the store did not start, and no other master is known. Keep {dir}: `kontiki recover --dir {dir}` \
-             shows what can be read of it and starts a new cluster from that. If other masters have the data, \
-             start this one with --join and --token"
+             shows what can be read of it and starts a new cluster from that. If other masters have the data, {WITH_TOKEN}"
         )),
         Loss::Differs => anyhow::anyhow!(
-            "this master's state differs from the leader's: to come back as a new member, start it with --join and --token"
+            "this master's state differs from the leader's: to come back as a new member, {WITH_TOKEN}"
         ),
         Loss::Removed => anyhow::anyhow!(
-            "this master was removed from its cluster and has stopped; to come back as a new member, start it with --join and \
-             --token"
+            "this master was removed from its cluster and has stopped; to come back as a new member, {WITH_TOKEN}. \
+             To be a worker instead, run `kontiki leave`"
         ),
         Loss::Succeeded(by) => anyhow::anyhow!(
-            "this master's cluster was replaced by cluster {by:016x}; to become a member of that, start it with --join and --token"
+            "this master's cluster was replaced by cluster {by:016x}; to become a member of that, {WITH_TOKEN}"
         ),
     }
 }
@@ -367,6 +403,8 @@ async fn reachable(apis: &[String]) -> String {
 mod tests {
     use std::collections::BTreeMap;
 
+    use clap::{Args as _, Command, FromArgMatches as _};
+
     use super::*;
     use kontiki_pki::Authorities;
 
@@ -403,6 +441,30 @@ mod tests {
         moved.address = [10, 0, 0, 9].into();
         let elsewhere = Rejoining::begin(dir.path(), &moved, false).unwrap();
         assert_ne!(elsewhere.member.member_id, first.member.member_id);
+    }
+
+    #[tokio::test]
+    async fn a_master_that_has_stopped_for_lack_of_a_token_takes_the_next_one() {
+        let (dir, master) = (tempfile::tempdir().unwrap(), Master::sample());
+        let args = |flags: &str| {
+            let line = ["server", "--dir", dir.path().to_str().unwrap()].into_iter().chain(flags.split_whitespace());
+            let command = ServerArgs::augment_args(Command::new("server")).mut_args(|flag| flag.env(None::<&str>));
+            ServerArgs::from_arg_matches(&command.get_matches_from(line)).unwrap()
+        };
+        let (without, with) = (args(""), args("--join=https://m1:6443 --token=unread"));
+
+        for loss in [Loss::Removed, Loss::Succeeded(7), Loss::Differs, Loss::Damaged(anyhow::anyhow!("a bad log"))] {
+            give_up(dir.path()).unwrap();
+            let advice = rejoin(&without, &master, loss).await.unwrap_err().to_string();
+            assert!(advice.contains("kontiki install server --join"), "{advice}");
+            assert!(must_rejoin(&with, &master).await.unwrap());
+            assert!(!must_rejoin(&without, &master).await.unwrap());
+        }
+
+        let mut admitted = Rejoining::begin(dir.path(), &master, false).unwrap();
+        admitted.admission = Some(admission());
+        admitted.save(dir.path()).unwrap();
+        assert!(!must_rejoin(&with, &master).await.unwrap(), "the token may be used up");
     }
 
     #[test]

@@ -16,10 +16,11 @@
 
 use std::{convert::Infallible, net::IpAddr, path::Path, sync::Arc, time::Duration};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 use apimachinery::env::Env;
 use apiserver::{ApiServer, DirectDialer, NodeDialer};
 use futures_util::{FutureExt as _, future::BoxFuture};
+use kontiki_access::leaving;
 use kontiki_api::revocation::Certificate;
 use kontiki_host::{clock_offset, files, machine, runtime::block_on, shutdown};
 use kontiki_pki::{
@@ -51,7 +52,7 @@ use crate::{
     first_tokens::first_tokens,
     image_sharing,
     join::{self, JoinService},
-    leaving, manifests, recovery,
+    manifests, recovery,
     rejoin::{self, Loss},
     signer,
     snapshot_schedule::{self, Schedule},
@@ -60,10 +61,6 @@ use crate::{
     upgrade::{self, Upgrades, old_peers},
     volume_backups,
 };
-
-/// How long `/readyz` says that a master ends before it does: several probes of our own clients, and one of a load balancer that
-/// looks often.
-const NOTICE: Duration = Duration::from_secs(1);
 
 /// How one run of a master ended.
 enum End {
@@ -92,6 +89,10 @@ async fn serve_and_rejoin(args: ServerArgs, restart: &Restart) -> Result<()> {
     }
     files::private_folder(&args.dir)?;
     let _lock = files::lock_with_timeout(&args.dir).await?;
+    if leaving::is_done(&args.dir) {
+        // Its flags may still have --init, or a valid token.
+        return Err(has_left(&args.dir));
+    }
     recovery::finish(&args.dir)?;
     rejoin::finish(&args.dir)?;
     old_peers::check_masters(&args.dir).await?;
@@ -119,21 +120,26 @@ async fn serve_and_rejoin(args: ServerArgs, restart: &Restart) -> Result<()> {
 
 /// The end of a master that was told to leave: whatever it lost, it does not come back by itself.
 fn end_for_good(dir: &Path, loss: Loss, was_to_leave: bool) -> Result<()> {
-    let dir = dir.display();
     match loss {
-        Loss::Removed if was_to_leave => bail!("the master in {dir} has left its cluster: to join again, empty {dir}"),
-        Loss::Removed => {
+        Loss::Removed if !was_to_leave => {
             tracing::info!("this master has left its cluster");
             Ok(())
         }
         // Whether it has left nobody can say now, and damaged data may still be the best there is.
         Loss::Damaged(error) => Err(error.context(format!(
-            "the store did not start, and this master was told to leave its cluster: if it is to stay, remove {dir}/left"
+            "the store did not start, and this master was told to leave its cluster: if it is to stay, remove {}/left",
+            dir.display()
         ))),
-        Loss::Succeeded(_) | Loss::Differs => {
-            bail!("the master in {dir} was told to leave its cluster, and is no longer a member: to join again, empty {dir}")
-        }
+        Loss::Removed | Loss::Succeeded(_) | Loss::Differs => Err(has_left(dir)),
     }
+}
+
+fn has_left(dir: &Path) -> anyhow::Error {
+    anyhow::anyhow!(
+        "the master in {dir} has left its cluster. To join again, run `kontiki install server --join URL --token TOKEN`, or \
+         remove {dir}/left and start it with those flags",
+        dir = dir.display()
+    )
 }
 
 fn no_master(dir: &Path) -> anyhow::Error {
@@ -159,6 +165,13 @@ pub async fn own_master(args: &ServerArgs) -> Result<Master> {
         (None, false, Some(url)) => creation::join(args, url).await,
         (None, false, None) => Err(no_master(&args.dir)),
     }
+}
+
+/// Makes the stopped master of the directory a new member of the cluster at `--join`, and sets its data aside.
+pub async fn rejoin_with_token(args: &ServerArgs) -> Result<()> {
+    let _lock = files::lock_with_timeout(&args.dir).await?;
+    recovery::finish(&args.dir)?;
+    rejoin::with_token(args, &own_master(args).await?).await
 }
 
 /// One run, from the store's start to its end.
@@ -210,7 +223,7 @@ async fn serve(
     let credentials =
         CredentialManager { dir: dir.clone(), master: master.clone(), service, certificate, verifier, dialer };
     tasks.spawn(signer::run(join_service.clone(), args.cluster_signing_duration, parts.clone()).boxed());
-    tasks.spawn(systemd::report_master(api.clone(), stop.clone(), parts.clone()).boxed());
+    tasks.spawn(systemd::report_master(api.clone(), args.shutdown_delay_duration, stop.clone(), parts.clone()).boxed());
     tasks.spawn(cluster_status::run(upgrades.clone(), parts.clone()).boxed());
     tasks.spawn(crate::migration::run(upgrades.clone(), parts.clone()).boxed());
     tasks.spawn(upgrades.run(restart.clone(), args.disable_upgrade, parts.clone()).boxed());
@@ -235,7 +248,8 @@ async fn serve(
         Some(ended) = tasks.join_next() => ended.map_err(anyhow::Error::from).flatten(),
     };
     crashes.note_end(&ended);
-    finish(tasks, &parts, &store, &api).await;
+    step_aside(&store, &api, args.shutdown_delay_duration).await;
+    finish(tasks, &parts, &api).await;
     stop_store(dir, &store, ended).await
 }
 
@@ -308,9 +322,8 @@ fn own_routes(
         .merge(join::routes(service.clone())))
 }
 
-/// Hands over, stops the components, and waits for them and for the audit events of their last requests.
-async fn finish(mut tasks: JoinSet<Result<()>>, parts: &CancellationToken, store: &Store, api: &ApiServer) {
-    step_aside(store, api).await;
+/// Stops the components, and waits for them and for the audit events of their last requests.
+async fn finish(mut tasks: JoinSet<Result<()>>, parts: &CancellationToken, api: &ApiServer) {
     parts.cancel();
 
     while let Some(task) = tasks.join_next().await {
@@ -342,12 +355,12 @@ async fn start_store(args: &ServerArgs, master: &Master, keys: &Keys) -> Result<
 }
 
 /// Sends away everybody who can go elsewhere, while everything is still served.
-async fn step_aside(store: &Store, api: &ApiServer) {
+async fn step_aside(store: &Store, api: &ApiServer, delay: Duration) {
     // Whoever takes over acts at once, while connections here end in their own time.
     store.resign().await;
     api.announce_shutdown();
     tokio::select! {
-        () = sleep(NOTICE) => {}
+        () = sleep(delay) => {}
         () = store.stopped() => {}
     }
     // A watch would otherwise be waited for, and none ends by itself.

@@ -15,6 +15,8 @@ const POLL_READY: Duration = Duration::from_secs(5);
 /// How long the agent or its scope may take to begin stopping. A unit that is stopping has a timeout of its own.
 const STOP_BEGINS_WITHIN: Duration = Duration::from_secs(10);
 const POLL_STOPPING: Duration = Duration::from_millis(250);
+/// systemd's default stop timeout, which a master gets on top of its shutdown delay.
+const STOP_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A token that follows `signal`: at once, or at shutdown after this machine's pods, which may need the API as they end. `After=` in
 /// the agent's unit would do that too, but would make the agent wait for a quorum at boot.
@@ -51,7 +53,12 @@ async fn pods_have_ended() {
 }
 
 /// Reports a master's readiness, which is that of `/readyz`, until `stop`. Its task ends with `parts`, like the others.
-pub(crate) async fn report_master(api: ApiServer, stop: CancellationToken, parts: CancellationToken) -> Result<()> {
+pub(crate) async fn report_master(
+    api: ApiServer,
+    shutdown_delay: Duration,
+    stop: CancellationToken,
+    parts: CancellationToken,
+) -> Result<()> {
     let report = async {
         let mut reported = None;
         while env::var_os(SOCKET_VARIABLE).is_some() {
@@ -66,10 +73,26 @@ pub(crate) async fn report_master(api: ApiServer, stop: CancellationToken, parts
     };
     tokio::select! {
         biased;
-        () = stop.cancelled() => notify("STOPPING=1\nSTATUS=Handing over leadership"),
+        () = stop.cancelled() => notify(&stopping(shutdown_delay)),
         () = parts.cancelled() => {}
         () = report => {}
     }
     parts.cancelled().await;
     Ok(())
+}
+
+/// The notification that a master stops. It extends the unit's stop timeout, which may be shorter than the delay.
+fn stopping(shutdown_delay: Duration) -> String {
+    let timeout = (shutdown_delay + STOP_TIMEOUT).as_micros();
+    format!("STOPPING=1\nSTATUS=Handing over leadership and clients\nEXTEND_TIMEOUT_USEC={timeout}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn systemd_waits_for_the_delay_and_for_the_stop_after_it() {
+        assert!(stopping(Duration::from_secs(120)).ends_with("\nEXTEND_TIMEOUT_USEC=210000000"));
+    }
 }

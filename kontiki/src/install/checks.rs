@@ -7,10 +7,11 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
+use kontiki_access::leaving;
 use kontiki_agent::AgentArgs;
 use kontiki_config::{Config, Service};
 use kontiki_host::{files, machine, networks};
-use kontiki_master::{MANIFESTS_DIR, ServerArgs, leaving};
+use kontiki_master::{MANIFESTS_DIR, ServerArgs};
 use kontiki_pki::{
     identity::{Master, Node},
     join::{
@@ -41,7 +42,10 @@ pub(super) async fn run(plan: &mut Plan, manager: &Manager, say: &mut dyn FnMut(
         master(args, token.as_ref(), plan.backup.is_some(), manager, &mut needs).await?;
     } else {
         let own: ServerArgs = lasting_only(plan.config.clone()).args_of(Service::Server)?;
-        ensure!(Master::load(&own.dir)?.is_none(), "this machine is a master: use `kontiki install server`");
+        ensure!(
+            Master::load(&own.dir)?.is_none(),
+            "this machine is a master: use `kontiki install server`, or run `kontiki leave` first to make it a worker"
+        );
     }
     if let Some(args) = &mut plan.agent {
         manager.check(Service::Agent)?;
@@ -132,13 +136,19 @@ async fn master(
     if let Some(address) = given {
         check_address(address, "--advertise-address")?;
     }
+    ensure!(
+        !leaving::is_requested(&args.dir) || args.join.is_some() || restores,
+        "this master has left its cluster: add --join and --token to rejoin, or run `kontiki leave` and `kontiki install agent` \
+         to make it a worker"
+    );
     let Some(master) = Master::load(&args.dir)? else {
         ensure!(
             args.init || args.join.is_some() || restores,
             "say which cluster: --init creates one, --join https://<master>:6443 --token <token> joins one, and --restore URL \
              brings one back from a backup"
         );
-        if !(restores && args.dir.join(super::restore::UNFINISHED).exists()) {
+        let is_ours = leaving::is_done(&args.dir) || (restores && args.dir.join(super::restore::UNFINISHED).exists());
+        if !is_ours {
             check_empty(&args.dir, OF_NEW_MASTER, "--dir")?;
         }
         machine::name(args.master.name.as_deref())?;
@@ -150,10 +160,6 @@ async fn master(
     };
     kontiki_master::check_unchanged(args, &master)?;
     args.master.advertise_address = Some(kontiki_master::current_address(args, &master)?);
-    ensure!(
-        !leaving::is_requested(&args.dir),
-        "this master has left its cluster: run `kontiki uninstall --purge` first"
-    );
     ensure!(is_of(token, &args.dir), "this machine is a master of another cluster than the token's: {OTHER_CLUSTER}");
     if !manager.state(Service::Server)?.is_running() {
         refuse_foreign_master(&args.dir).await?;

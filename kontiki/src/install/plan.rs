@@ -74,6 +74,8 @@ impl Plan {
                 agent = Some(own);
             }
         } else {
+            // A former master without pods gets some now, and must keep them if it becomes a master again.
+            config.0.remove(kontiki_config::DISABLE_AGENT);
             agent = Some(effective.args_of(Service::Agent)?);
         }
         refuse_moves(&lasting_only(before), server.as_ref(), agent.as_ref())?;
@@ -184,6 +186,12 @@ mod tests {
         assert_eq!(Vec::from_iter(server.config.0.keys()), ["server-dir"]);
         let agent = plan(Service::Agent, &[("join", "https://m1:6443"), ("token", "secret")], &[]).unwrap();
         assert!(agent.config.0.is_empty());
+    }
+
+    #[test]
+    fn a_worker_no_longer_has_its_agent_disabled() {
+        let plan = plan(Service::Agent, &[], &[("disable-agent", "true"), ("name", "m2")]).unwrap();
+        assert_eq!(plan.text, "name: \"m2\"\n");
     }
 
     #[test]

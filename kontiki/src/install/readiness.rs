@@ -5,7 +5,8 @@ use std::{cell::Cell, fs, net::SocketAddr, path::Path, time::Duration};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use client::{Balancer, Masters, masters::Health};
 use k8s_openapi::api::core::v1;
-use kontiki_agent::{AgentArgs, known_masters};
+use kontiki_access::store_report::MOVED_OR_LOST;
+use kontiki_agent::AgentArgs;
 use kontiki_config::Service;
 use kontiki_master::ServerArgs;
 use kontiki_pki::{
@@ -98,7 +99,8 @@ pub(super) async fn master(
             if Instant::now() > deadline {
                 kontiki_host::machine::check_local(address.ip(), "--advertise-address")?;
                 bail!(
-                    "it has no quorum: a majority of the masters must run, and reach each other on TCP port {peer} in both directions"
+                    "it has no quorum: a majority of the masters must run, and reach each other on TCP port {peer} in both \
+                     directions; {MOVED_OR_LOST}"
                 );
             }
             sleep(PAUSE / 10).await;
@@ -116,8 +118,7 @@ pub(super) async fn node(
     node: &Node,
     say: &mut dyn FnMut(&str),
 ) -> Result<Option<Lack>> {
-    let masters = if args.masters.is_empty() { known_masters::all(&args.dir, node)? } else { args.masters.clone() };
-    let connection = Connection::open(&args.dir, "client", masters)?;
+    let connection = Connection::open(&args.dir, "client", kontiki_agent::masters(args, node)?)?;
     let nodes = connection.nodes();
     let lack = Cell::new(None);
     let check = async || {

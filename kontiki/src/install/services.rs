@@ -12,12 +12,13 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
-use kontiki_config::Service;
+use kontiki_config::{Config, Service};
 use kontiki_host::{
     files::{self, PathContext as _},
     process::Process,
 };
 use kontiki_local_cluster::program;
+use kontiki_master::ServerArgs;
 use nix::sys::signal::Signal;
 use tokio::time::{Instant, sleep};
 
@@ -68,13 +69,21 @@ impl State {
 pub(super) struct Manager {
     pub(super) has_systemd: bool,
     pub(super) program: PathBuf,
+    /// The `--shutdown-delay-duration` of the installed master.
+    shutdown_delay: Duration,
 }
 
 impl Manager {
     pub(super) fn of_this_machine() -> Result<Self> {
         let program = std::env::current_exe().context("cannot find this program's executable")?;
         // The test of sd_booted(3).
-        Ok(Self { has_systemd: Path::new("/run/systemd/system").is_dir(), program })
+        let has_systemd = Path::new("/run/systemd/system").is_dir();
+
+        // A mistake in the file is reported by whoever needs the rest of it.
+        let file = Config::read(Path::new(kontiki_host::config_file::PATH)).ok().flatten();
+        let master = file.and_then(|(_, config)| config.args_of::<ServerArgs>(Service::Server).ok());
+        let shutdown_delay = master.map_or_default(|args| args.shutdown_delay_duration);
+        Ok(Self { has_systemd, program, shutdown_delay })
     }
 
     /// A text that changes when the program is replaced.
@@ -169,14 +178,15 @@ impl Manager {
         Process::find(i32::try_from(child.id())?).map_or(Ok(()), |process| process.save(&pid_file(service)))
     }
 
-    async fn stop(&self, service: Service) -> Result<()> {
+    pub(super) async fn stop(&self, service: Service) -> Result<()> {
         if self.has_unit(service) {
             systemctl(&["stop", &unit(service)])?;
         }
         let Some(process) = Process::load(&pid_file(service)) else { return Ok(()) };
+        let delay = if service == Service::Server { self.shutdown_delay } else { Duration::ZERO };
         for signal in [Signal::SIGTERM, Signal::SIGKILL] {
             process.signal(signal)?;
-            let deadline = Instant::now() + STOP_TIMEOUT;
+            let deadline = Instant::now() + delay + STOP_TIMEOUT;
             while process.is_alive() && Instant::now() < deadline {
                 sleep(STOP_PAUSE).await;
             }

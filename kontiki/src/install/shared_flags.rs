@@ -9,7 +9,7 @@ use kontiki_config::{Config, Service};
 use kontiki_master::{SavedFlags, ServerArgs};
 
 /// The keys of a master's settings that further masters need too, besides those with one of [`PREFIXES`].
-const OF_MASTERS: [&str; 23] = [
+const OF_MASTERS: [&str; 24] = [
     "api-vip",
     "auto-compaction-retention",
     "backup-bandwidth",
@@ -31,6 +31,7 @@ const OF_MASTERS: [&str; 23] = [
     "rebalance-replicas",
     "runtime-config",
     "scheduler-config",
+    "shutdown-delay-duration",
     "terminated-pod-gc-threshold",
     "tls-san",
 ];

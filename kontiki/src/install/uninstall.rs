@@ -11,13 +11,16 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 use apimachinery::text::printable;
-use kontiki_access::admin::MasterDir;
-use kontiki_admin::leave;
+use kontiki_access::leaving;
+use kontiki_admin::leave::Membership;
 use kontiki_agent::AgentArgs;
 use kontiki_config::{Config, Service};
-use kontiki_host::files::{self, PathContext as _};
+use kontiki_host::{
+    files::{self, PathContext as _},
+    shutdown,
+};
 use kontiki_local_cluster::down;
-use kontiki_master::{ServerArgs, leaving};
+use kontiki_master::ServerArgs;
 use kontiki_pki::{identity::Node, join::token};
 use kube::api::DeleteParams;
 use node_agent::LocalVolumes;
@@ -72,7 +75,7 @@ pub(crate) async fn run(args: UninstallArgs, say: &mut dyn FnMut(&str)) -> Resul
             )),
         }
     }
-    remove_master(&manager, &server).await?;
+    remove_master(&manager, &server.dir).await?;
     if keeps_keys {
         let kept = keep_keys(&server.dir).context("cannot keep the keys, so no data was deleted: see --delete-keys")?;
         say(&format!(
@@ -86,7 +89,7 @@ pub(crate) async fn run(args: UninstallArgs, say: &mut dyn FnMut(&str)) -> Resul
         if node.is_some() || is_default(&agent.dir) {
             purge_node(&agent, may_delete_volumes, say)?;
         }
-        if is_master || is_default(&server.dir) {
+        if is_master || leaving::is_done(&server.dir) || is_default(&server.dir) {
             remove_data(&server.dir, &[])?;
         }
         remove_data(Path::new(LOG_DIR), &[])?;
@@ -98,6 +101,21 @@ pub(crate) async fn run(args: UninstallArgs, say: &mut dyn FnMut(&str)) -> Resul
     say(&conclusion(is_master, node.is_some(), args.purge));
     if let Some(node) = node.filter(|_| args.purge && !has_left) {
         say(&format!("Remove its Node from the cluster with `kubectl delete node {}`.", node.name));
+    }
+    Ok(())
+}
+
+/// `kontiki leave`. On an installed master it also removes the service, which would fail at every boot.
+pub(crate) async fn leave_cluster(dir: &Path, say: &mut dyn FnMut(&str)) -> Result<()> {
+    let is_installed = dir.join(STAMP).exists();
+    let _lock = is_installed.then(super::lock).transpose()?;
+    say(&kontiki_admin::leave::run(dir).await?);
+
+    if is_installed {
+        remove_master(&Manager::of_this_machine()?, dir).await?;
+        say(
+            "`kontiki install agent` makes this machine a worker. With --join and --token, `kontiki install server` makes it a master again.",
+        );
     }
     Ok(())
 }
@@ -197,47 +215,27 @@ pub(super) async fn remove_node(manager: &Manager, args: &AgentArgs) -> Result<(
     files::remove_durably(&args.dir.join(STAMP))
 }
 
-pub(super) async fn remove_master(manager: &Manager, args: &ServerArgs) -> Result<()> {
+pub(super) async fn remove_master(manager: &Manager, dir: &Path) -> Result<()> {
     manager.remove(Service::Server).await?;
-    if args.dir.join("master.json").exists() {
-        checks::refuse_foreign_master(&args.dir).await?;
+    if dir.join("master.json").exists() {
+        checks::refuse_foreign_master(dir).await?;
     }
     output::remove_kubeconfig()?;
-    files::remove_durably(&args.dir.join(STAMP))
+    files::remove_durably(&dir.join(STAMP))
 }
 
 /// Takes a master, running or not, and the Node of its stopped agent out of the cluster. False for the only master, which has
 /// nobody to tell.
 pub(super) async fn leave(dir: &Path, agent: Option<&AgentArgs>) -> Result<bool> {
-    let own = MasterDir::load(dir)?.context("there is no master")?;
-    let (access, own_url) = (own.etcd_access()?, own.master.url(own.master.ports.client));
-    let others = kontiki_master::other_stores(dir, &own.master);
-    let mut found = None;
-    for url in [&own_url].into_iter().chain(&others) {
-        if let Ok(members) = access.members(url, true).await {
-            found = Some((url, members));
-            break;
-        }
-    }
-    let Some((url, members)) = found else {
-        ensure!(others.is_empty(), "no master with a quorum responds");
-        return Ok(false);
-    };
-    if members.iter().all(|member| member.id == own.master.member_id) {
-        return Ok(false);
-    }
+    let Some(membership) = Membership::read(dir).await? else { return Ok(false) };
     if let Some(node) = agent.map(|agent| Node::load(&agent.dir)).transpose()?.flatten() {
-        let connection = Connection::as_admin(dir, &own.master)?;
+        let connection = Connection::as_admin(dir, &membership.own.master)?;
         match timeout(REQUEST_TIMEOUT, connection.nodes().delete(&node.name, &DeleteParams::default())).await? {
             Err(kube::Error::Api(status)) if status.code == 404 => {}
             deleted => deleted.map(drop).context("cannot delete its Node")?,
         }
     }
-    if *url == own_url {
-        leave::run(dir).await?;
-    } else if members.iter().any(|member| member.id == own.master.member_id) {
-        access.remove_member(url, own.master.member_id).await?;
-    }
+    membership.end(&shutdown::on_signal()).await?;
     Ok(true)
 }
 

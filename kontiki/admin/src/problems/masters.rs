@@ -18,7 +18,7 @@ use kontiki_access::{
     connection::{Connection, is_denied},
     culprits::{Culprit, GroupReport},
     routes::SETTINGS_PATH,
-    store_report::{MemberReport, Role, StoreReport},
+    store_report::{MOVED_OR_LOST, MemberReport, Role, StoreReport},
 };
 use kontiki_host::flags::API_PORT;
 use kontiki_preflight::Finding;
@@ -75,7 +75,7 @@ pub(super) fn judge(store: &StoreReport, culprits: &[Culprit]) -> (bool, Vec<Fin
         None => Finding::failed(
             "quorum",
             format!("{responding} of {voters} voting masters respond, and {needed} are needed"),
-            format!("start the others ({START}); if they are lost for good, see `kontiki recover --help`"),
+            format!("start the others ({START}); {MOVED_OR_LOST}"),
         ),
         Some(0) => Finding::warning(
             "quorum",
@@ -268,7 +268,7 @@ mod tests {
         of(2, 1).1[0].assert(Level::Warning, &["one more failure", "back"]);
         of(2, 1).1[1].assert(Level::Failed, &["master m3 does not respond", "systemctl start"]);
         of(1, 0).1[0].assert(Level::Warning, &["three"]);
-        of(1, 2).1[0].assert(Level::Failed, &["2 are needed", "kontiki recover"]);
+        of(1, 2).1[0].assert(Level::Failed, &["2 are needed", "--peer", "kontiki recover"]);
         assert!(of(2, 1).0 && !of(2, 2).0);
     }
 

@@ -1,5 +1,5 @@
-//! Brings back the hosts of an existing cluster that need a token: workers whose Node was deleted, masters that a recovery left
-//! behind, and hosts whose directory is gone.
+//! Brings back the hosts of an existing cluster that need a token: workers whose Node was deleted, masters that have left or that a
+//! recovery left behind, and hosts whose directory is gone.
 
 use std::path::PathBuf;
 
@@ -7,6 +7,7 @@ use anyhow::{Context as _, Result, bail};
 use kontiki_access::{
     admin::{Admin, MasterDir},
     cluster::{Cluster, Host},
+    leaving,
 };
 use kontiki_admin::{local_credentials, revoke};
 use kontiki_host::files;
@@ -94,6 +95,8 @@ pub(super) async fn run(up: &mut Up, say: &mut dyn FnMut(&str)) -> Result<()> {
         if role == "agent" {
             // Whatever keys the name had, they are gone or of no use. This frees it for the new ones.
             revoke::node(&admin, &name).await?;
+        } else {
+            leaving::forget(&cluster.host_dir(&name).join("server"))?;
         }
         let token = admin.create_token(if role == "server" { Role::Master } else { Role::Node }, 1, 1).await?;
         let [url_file, token_file] = join_files(&cluster, host, role);

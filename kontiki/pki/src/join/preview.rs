@@ -38,6 +38,15 @@ pub struct Preview {
     pub masters: Vec<String>,
     /// The addresses of the machine that responds.
     pub addresses: Vec<IpAddr>,
+    /// For a master: the IDs of the store's members, as a quorum has confirmed them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub members: Option<Vec<u64>>,
+}
+
+/// The IDs of the members of the cluster at `url`; `None` if it does not tell them at the first request, or refuses the token.
+pub async fn members(url: &str, token: &Token) -> Option<Vec<u64>> {
+    let request = Request { token: token.to_string(), role: Role::Master };
+    client::post_once::<Preview>(url, PATH, token, &request).await?.members
 }
 
 /// Fails if the cluster's ranges overlap this machine's networks, if the master has this machine's `address` too, or if this machine
@@ -52,7 +61,7 @@ pub async fn check(
     more_masters: &[SocketAddr],
 ) -> Result<Option<Ranges>> {
     let request = Request { token: token.to_string(), role };
-    let Preview { ranges, mut masters, addresses } = match client::post(url, PATH, token, &request).await {
+    let Preview { ranges, mut masters, addresses, .. } = match client::post(url, PATH, token, &request).await {
         Err(error) if error.is::<Refused>() => return Ok(None),
         preview => preview?,
     };
