@@ -2,7 +2,7 @@
 # Machines: m1 m2 m3 m4
 
 on_machine m1 'kontiki install server --init' >/dev/null
-run_page how-to/masters 'token create' master.token "$WORK/master.token"
+run_page how-to/masters '> master.token' master.token "$WORK/master.token"
 
 ip link set to-m2 down
 failed=$(on_machine m1 'kontiki store status' | awk '$2 == "m2" { print $1 }')
@@ -12,3 +12,4 @@ run_page how-to/masters 'member remove' 91110ac36f748a97 "$failed"
 eventually eval "on_machine m1 'kontiki store status' | grep -E 'm4 .* (follower|leader)'"
 
 run_page how-to/masters 'kontiki leave'
+run_page how-to/masters '> again.token' again.token "$WORK/again.token"

@@ -126,7 +126,8 @@ fn a_master_that_leaves_stops_by_itself_and_does_not_come_back() {
     // Two that are left: one votes, for two could only be lost twice as easily.
     until_members(&cluster.host_dir(&other, "server"), (2, 1));
     cluster.kubectl("kubectl").against(&other).ok("create configmap goes --from-literal=on=x");
-    let mut again = cluster.start_server(&leader, &[]);
+    assert!(["master.key", "pki", "data"].iter().all(|name| !dir.join(name).exists()));
+    let mut again = cluster.start_server(&leader, &["--init"]);
     assert!(!again.ended());
     assert!(again.log().contains("has left its cluster"), "{}", again.log());
 
@@ -138,6 +139,8 @@ fn a_master_that_leaves_stops_by_itself_and_does_not_come_back() {
     let left = run(Command::new(program()).args(["leave", "--dir"]).arg(cluster.host_dir(&voter, "server")));
     assert!(left.success, "{}", left.all());
     until_members(&last_dir, (1, 1));
+    let refused = run(Command::new(program()).args(["leave", "--dir"]).arg(&last_dir));
+    assert!(!refused.success && refused.err.contains("only master"), "{}", refused.all());
     cluster.signal(&last, "server", Signal::SIGTERM);
     eventually_blocking(TIMEOUT, || if cluster.runs(&last, "server") { Err("it runs on") } else { Ok(()) });
     fs::write(last_dir.join("left"), "").expect("the mark of a leaving that was cut short");

@@ -37,6 +37,7 @@ mod pages;
 mod real_software;
 mod released;
 mod restore_namespace;
+mod roles;
 mod rolling_upgrade;
 mod rotation;
 mod sick_machines;

@@ -40,9 +40,11 @@ fn masters_change_their_addresses_lose_their_quorum_and_crash() {
     for master in [&m1, &m2, &m3] {
         follow(master, "end_master KILL $(server_pid)");
     }
-    for (master, number) in [(&m1, 1), (&m2, 2), (&m3, 3)] {
-        follow(master, &format!("move_master {number}"));
-    }
+    std::thread::scope(|scope| {
+        for (master, number) in [(&m1, 1), (&m2, 2), (&m3, 3)] {
+            scope.spawn(move || follow(master, &format!("move_master {number}")));
+        }
+    });
     follow(&m1, "eventually three_masters_vote; eventually kubectl create configmap moved");
     drop((m2, m3));
     follow(&m1, "the_survivor_recovers; a_crashing_master_is_reported");

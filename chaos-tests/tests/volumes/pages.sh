@@ -102,15 +102,14 @@ end_master() {
 move_master() {
 	ip address flush dev eth0
 	ip address add "10.1.0.$1/24" dev eth0
-	print_page how-to/masters '--peer' 'address 10.1.0.1' "address 10.1.0.$1" "m$1=10.1.0.$1" m1=10.1.0.1 >start
-	bash -c "$(cat start)" >>/var/log/kontiki/server.log 2>&1 &
-	echo $! >moved.pid
+	run_page how-to/masters '--peer' 'address 10.1.0.1' "address 10.1.0.$1" "m$1=10.1.0.$1" m1=10.1.0.1
 }
 
 three_masters_vote() { same "$(kontiki store status | grep -c follower)" 2; }
 
 the_survivor_recovers() {
-	end_master KILL "$(cat moved.pid)"
+	eventually refused --peer kontiki status
+	end_master KILL "$(server_pid)"
 	VARIES='index \d+: \d+' run_page how-to/back-up-and-restore 'changes nothing'
 	run_page how-to/back-up-and-restore 'recover --yes'
 	kubectl delete configmap moved

@@ -1,0 +1,180 @@
+//! Installed machines change their role, and take the repairs that their error messages advise. They keep their pods and volumes.
+
+use chaos_tests::offline::close_network;
+
+use crate::{
+    hosts::Host,
+    volume_steps::{add_images, install, steps},
+};
+
+const SERVER_DIR: &str = "/var/lib/kontiki/server";
+const REJOIN: &str = "kontiki install server --join";
+const REJOINED: &str = "has rejoined as a new member";
+
+/// The command that joins a machine as a `server` or an `agent`, through the master at this address.
+fn join_line(master: &Host, address: &str, service: &str) -> String {
+    let role = if service == "server" { "master" } else { "node" };
+    let token = master.ok(&format!("kontiki token create --role {role}"));
+    format!("kontiki install {service} --join https://{address}:6443 --token {}", token.trim())
+}
+
+/// Runs a command that must fail with this advice.
+#[track_caller]
+fn advises(host: &Host, command: &str, advice: &str) {
+    let said = host.run(command);
+    assert!(!said.success && said.err.contains(advice), "{command}:\n{}", said.all());
+}
+
+/// Two masters. The second has a pod with a note in its volume, and one in its container.
+fn two_masters() -> (Host, Host) {
+    let (m1, m2) = (Host::boot("m1", 0, 1), Host::boot("m2", 0, 2));
+    install(&[&m1], "", &[]);
+    add_images(&m2, &["busybox"]);
+    m2.ok(&join_line(&m1, "10.0.0.1", "server"));
+    steps(&m1, r#"claim data local; pod db data "$(on m2)"; up db; inside db 'echo kept | tee /v/note /note'"#);
+    (m1, m2)
+}
+
+#[track_caller]
+fn assert_pod_and_volume_are_kept(master: &Host) {
+    steps(master, "eventually prints db 'cat /v/note /note' 'kept kept'");
+}
+
+fn role_of_m2(master: &Host) -> String {
+    master.ok("kubectl get node m2 --no-headers | awk '{ printf $3 }'")
+}
+
+fn kill_master(host: &Host) {
+    steps(host, &format!("kill -KILL {}; eventually flock --nonblock {SERVER_DIR}/lock true", host.pid("server")));
+}
+
+/// Removes `m2` while it is down, as an administrator does with a failed master.
+fn remove_m2(m1: &Host, m2: &Host) {
+    kill_master(m2);
+    let id = m1.ok(r#"kontiki store status | awk '$2 == "m2" { printf $1 }'"#);
+    let credentials = "--cacert store-ca.crt --cert etcd-client.crt --key etcd-client.key";
+    m1.ok(&format!("cd {SERVER_DIR}/pki; etcdctl --endpoints https://10.0.0.1:2379 {credentials} member remove {id}"));
+}
+
+/// The files of the master's directory that hold a private key.
+fn private_keys(host: &Host) -> String {
+    host.ok(&format!("grep -rl 'PRIVATE KEY' {SERVER_DIR} || true; find {SERVER_DIR} -name master.key"))
+}
+
+#[test]
+fn a_master_becomes_a_worker_and_a_master_again() {
+    close_network();
+    let (m1, m2) = two_masters();
+    let allocatable = || m1.ok("kubectl get node m2 -o 'jsonpath={.status.allocatable.cpu}'");
+    let beside_master = allocatable();
+    advises(&m2, "kontiki install agent", "kontiki leave");
+
+    m2.ok("kontiki leave");
+    assert_eq!((private_keys(&m2), role_of_m2(&m1)), (String::new(), "<none>".to_owned()));
+    advises(&m2, "kontiki install server", "--join");
+    advises(&m2, "kontiki install server --init", "--join");
+    m2.ok("kontiki leave; kontiki install agent");
+    steps(&m1, &format!("eventually eval '! has node/m2 .status.allocatable.cpu {beside_master}'"));
+    assert_pod_and_volume_are_kept(&m1);
+
+    m2.ok(&join_line(&m1, "10.0.0.1", "server"));
+    assert_eq!(role_of_m2(&m2), "control-plane");
+    steps(&m1, &format!("eventually has node/m2 .status.allocatable.cpu {beside_master}"));
+
+    // The first master leaves too, although it leads.
+    m1.ok("kontiki leave; kontiki install agent");
+    advises(&m2, "kontiki leave", "only master");
+    assert!(private_keys(&m2).contains("master.key"));
+    assert_pod_and_volume_are_kept(&m2);
+}
+
+#[test]
+fn a_removed_or_damaged_master_rejoins_or_becomes_a_worker() {
+    close_network();
+    let (m1, m2) = two_masters();
+    let m3 = Host::boot("m3", 0, 3);
+    m3.ok(&format!("unset KONTIKI_CGROUP_ROOT; {} --disable-agent", join_line(&m1, "10.0.0.1", "server")));
+    steps(&m1, r#"eventually eval 'same "$(kontiki store status | grep -c follower)" 2'"#);
+
+    remove_m2(&m1, &m2);
+    advises(&m2, "kontiki install server", REJOIN);
+
+    let line = join_line(&m1, "10.0.0.1", "server");
+    assert!(m2.ok(&line).contains(REJOINED));
+    assert!(m2.ok(&join_line(&m1, "10.0.0.1", "server")).contains("Master m2 is unchanged"));
+    assert_pod_and_volume_are_kept(&m2);
+
+    // The cluster still lists a master that has lost its data, and the addresses of the others with it.
+    kill_master(&m2);
+    m2.ok(&format!("rm -rf {SERVER_DIR}/data/wal {SERVER_DIR}/peers.json"));
+    advises(&m2, "kontiki install server", REJOIN);
+    advises(&m2, &line, "its data is unchanged");
+    assert!(m2.ok(&join_line(&m1, "10.0.0.1", "server")).contains(REJOINED));
+    steps(&m1, r#"eventually eval 'same "$(kontiki store status | grep -c " m2 ")" 1'"#);
+
+    remove_m2(&m1, &m2);
+    advises(&m2, "kontiki install server", "kontiki leave");
+    m2.ok("kontiki leave; kontiki install agent");
+    assert_eq!((private_keys(&m2), role_of_m2(&m1)), (String::new(), "<none>".to_owned()));
+    assert_pod_and_volume_are_kept(&m1);
+}
+
+#[test]
+fn a_survivor_rejoins_after_a_recovery() {
+    close_network();
+    let (m1, m2) = two_masters();
+    [&m2, &m1].into_iter().for_each(kill_master);
+    m2.ok("kontiki recover --yes; kontiki install server");
+    assert!(m1.ok(&join_line(&m2, "10.0.0.2", "server")).contains(REJOINED));
+    assert_pod_and_volume_are_kept(&m1);
+}
+
+#[test]
+fn a_worker_with_expired_or_revoked_certificates_is_told_to_join_again() {
+    close_network();
+    let (m1, w1) = (Host::boot("m1", 0, 1), Host::boot("w1", 0, 11));
+    install(&[&m1, &w1], "", &["busybox"]);
+    steps(&m1, r#"claim data local; pod db data "$(on w1)"; up db; inside db 'echo kept | tee /v/note /note'"#);
+
+    let authority = m1.var_lib().join("kontiki/server/pki/cluster-ca");
+    let authority = authority.display();
+    w1.ok(&format!(
+        "kill -KILL {}; cd /var/lib/kontiki/agent/pki
+         openssl req -new -key client.key -subj /CN=system:node:w1/O=system:nodes |
+             openssl x509 -req -CA {authority}.crt -CAkey {authority}.key -days 0 -out client.crt \
+                 -extfile <(echo extendedKeyUsage=clientAuth)
+         # It is valid for one second, in which an agent would renew it.
+         sleep 2",
+        w1.pid("agent")
+    ));
+    advises(&w1, "kontiki install agent", "they expired at");
+    advises(&w1, "kontiki install agent", "kontiki install agent --join");
+    w1.ok(&join_line(&m1, "10.0.0.1", "agent"));
+    assert_pod_and_volume_are_kept(&m1);
+
+    m1.ok("kontiki revoke node w1");
+    advises(&w1, "kontiki install agent", "--join and --token");
+    w1.ok(&join_line(&m1, "10.0.0.1", "agent"));
+    assert_pod_and_volume_are_kept(&m1);
+}
+
+/// The delay is longer than the time after which `install` kills a service that has none.
+#[test]
+fn a_stopping_master_serves_for_its_whole_shutdown_delay() {
+    close_network();
+    let m1 = Host::boot("m1", 0, 1);
+    m1.ok("unset KONTIKI_CGROUP_ROOT; kontiki install server --init --disable-agent --shutdown-delay-duration 40s");
+
+    let served = steps(
+        &m1,
+        "began=$SECONDS
+         kontiki uninstall >/dev/null &
+         eventually refused 'shutdown failed' kubectl get --raw /readyz
+         while kubectl label --overwrite namespace default at=$SECONDS >/dev/null; do last=$SECONDS; sleep 1; done
+         wait $!
+         echo $((last - began))",
+    );
+
+    let seconds: u32 = served.trim().parse().expect("a number");
+    assert!(seconds > 32, "the last write was {seconds} s after the signal");
+}
