@@ -23,7 +23,7 @@ use kontiki_pki::{
     identity::Settings,
     join::{
         MASTER_PATH, MasterRequest, MasterResponse, NAME_PATH, NODE_PATH, RENEWAL_PATH, TRUST_PATH,
-        preview::{self, Preview},
+        preview::{self, Preview, Roster},
         token::{Role, Token},
     },
     keys::Keys,
@@ -37,7 +37,10 @@ use tokio::sync::watch;
 use kontiki_api::revocation::Certificate;
 use nodes::RevokedNodes;
 
-use crate::reply::Reply;
+use crate::{
+    backups::origin::{Origin, id_text},
+    reply::Reply,
+};
 
 mod nodes;
 pub(crate) mod serving_names;
@@ -111,9 +114,9 @@ async fn preview(
                 urls.map(|url| url.trim_start_matches("https://").to_owned()).collect()
             }
         };
-        let members = (role == Role::Master).then(|| service.members().iter().map(|member| member.id).collect());
+        let roster = (role == Role::Master).then(|| service.roster()).transpose()?;
         let addresses = kontiki_host::machine::addresses().map(|(address, _)| address).collect();
-        anyhow::Ok(Preview { ranges: Ranges::of(&service.settings), masters, addresses, members })
+        anyhow::Ok(Preview { ranges: Ranges::of(&service.settings), masters, addresses, roster })
     };
     answer_or_defer(describe.await)
 }
@@ -230,6 +233,12 @@ impl JoinService {
     /// store has recorded that address.
     fn members(&self) -> Vec<Member> {
         moved(self.store.members(), self.store.status().member_id, self.api_address.ip())
+    }
+
+    fn roster(&self) -> Result<Roster> {
+        let mut clusters = Origin::of(&self.store.view())?.succeeded(&self.settings);
+        clusters.push(id_text(self.settings.cluster_id));
+        Ok(Roster { clusters, members: self.members().iter().map(|member| member.id).collect() })
     }
 
     /// The API addresses of all masters that say where they are, and of this one.

@@ -21,7 +21,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use apimachinery::back_off::BackOff;
 use kontiki_access::{
     etcd,
@@ -32,7 +32,8 @@ use kontiki_pki::{
     Pair,
     identity::Master,
     join::{
-        MasterResponse, preview,
+        MasterResponse,
+        preview::{self, Roster},
         token::{self, Role, Token},
     },
     keys::Keys,
@@ -42,7 +43,7 @@ use serde::{Deserialize, Serialize};
 use store::{RemovalReason, env::RealDisk};
 use tokio::time::Instant;
 
-use crate::{args::ServerArgs, creation, join::JoinService};
+use crate::{args::ServerArgs, backups::origin::id_text, creation, join::JoinService};
 
 const REJOINING: &str = "rejoining.json";
 const SET_ASIDE: &str = "data.set-aside";
@@ -306,11 +307,22 @@ pub async fn must_rejoin(args: &ServerArgs, master: &Master) -> Result<bool> {
         // Its next start finishes that.
         Some(Rejoining { admission: Some(_), .. }) => Ok(false),
         Some(begun) if begun.former == master.member_id => Ok(true),
-        _ => {
-            let members = preview::members(url, &token::from_flag(token)?).await;
-            Ok(members.is_some_and(|members| !members.contains(&master.member_id)))
-        }
+        _ => match preview::roster(url, &token::from_flag(token)?).await {
+            Some(roster) => has_lost_place(master, &roster),
+            None => Ok(false),
+        },
     }
+}
+
+/// Fails for a cluster that only has the same keys, such as a restored copy: this master's own may still need it.
+fn has_lost_place(master: &Master, roster: &Roster) -> Result<bool> {
+    ensure!(
+        roster.clusters.contains(&id_text(master.settings.cluster_id)),
+        "the cluster at --join has this master's keys, but has not replaced its cluster. If that is a restored copy whose \
+         original is gone for good, run `kontiki backup take-over` there. Otherwise only `kontiki uninstall --purge` lets \
+         this machine join it"
+    );
+    Ok(!roster.members.contains(&master.member_id))
 }
 
 /// Joins as a new member with `--join` and `--token`, and sets the data aside.
@@ -465,6 +477,21 @@ mod tests {
         admitted.admission = Some(admission());
         admitted.save(dir.path()).unwrap();
         assert!(!must_rejoin(&with, &master).await.unwrap(), "the token may be used up");
+    }
+
+    #[test]
+    fn a_sound_master_gives_its_data_up_only_for_its_own_cluster_or_a_successor() {
+        let master = Master::sample();
+        let (own, other) = (master.settings.cluster_id, master.settings.cluster_id + 1);
+        let verdict = |clusters: &[u64], member: u64| {
+            let clusters = clusters.iter().copied().map(id_text).collect();
+            has_lost_place(&master, &Roster { clusters, members: vec![member] }).ok()
+        };
+
+        assert_eq!(verdict(&[own], master.member_id), Some(false));
+        assert_eq!(verdict(&[own], 99), Some(true), "it was removed");
+        assert_eq!(verdict(&[own, other], 99), Some(true), "its cluster was replaced");
+        assert_eq!(verdict(&[other], 99), None, "a copy, or the cluster that it has replaced");
     }
 
     #[test]

@@ -38,15 +38,24 @@ pub struct Preview {
     pub masters: Vec<String>,
     /// The addresses of the machine that responds.
     pub addresses: Vec<IpAddr>,
-    /// For a master: the IDs of the store's members, as a quorum has confirmed them.
+    /// For a master: who belongs to the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub members: Option<Vec<u64>>,
+    pub roster: Option<Roster>,
 }
 
-/// The IDs of the members of the cluster at `url`; `None` if it does not tell them at the first request, or refuses the token.
-pub async fn members(url: &str, token: &Token) -> Option<Vec<u64>> {
+/// What tells a master whether it has lost its place, as a quorum has confirmed it.
+#[derive(Serialize, Deserialize)]
+pub struct Roster {
+    /// The IDs of this cluster and of those whose place it has taken, in hexadecimal.
+    pub clusters: Vec<String>,
+    /// The IDs of the store's members.
+    pub members: Vec<u64>,
+}
+
+/// The roster of the cluster at `url`; `None` if it does not tell it at the first request, or refuses the token.
+pub async fn roster(url: &str, token: &Token) -> Option<Roster> {
     let request = Request { token: token.to_string(), role: Role::Master };
-    client::post_once::<Preview>(url, PATH, token, &request).await?.members
+    client::post_once::<Preview>(url, PATH, token, &request).await?.roster
 }
 
 /// Fails if the cluster's ranges overlap this machine's networks, if the master has this machine's `address` too, or if this machine
