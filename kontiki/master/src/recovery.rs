@@ -3,6 +3,7 @@
 use std::{fs, path::Path};
 
 use anyhow::{Context as _, Result};
+use kontiki_access::leaving;
 use kontiki_host::files::PathContext as _;
 use kontiki_pki::{identity::Master, keys::Keys};
 
@@ -20,6 +21,7 @@ pub fn finish(dir: &Path) -> Result<()> {
     let path = dir.join(IDENTITY);
     let Some(master) = Master::load_file(&path)? else { return Ok(()) };
     rejoin::give_up(dir)?;
+    leaving::forget(dir)?;
     let (data, recovered, before) = (dir.join("data"), dir.join(RECOVERED), dir.join(BEFORE));
     let moved = || -> std::io::Result<()> {
         if !recovered.exists() {
@@ -44,4 +46,25 @@ pub fn finish(dir: &Path) -> Result<()> {
     }
     master.save(dir)?;
     fs::remove_file(&path).cannot("remove", &path)
+}
+
+#[cfg(test)]
+mod tests {
+    use kontiki_pki::{Authorities, identity};
+
+    use super::*;
+
+    #[test]
+    fn a_master_that_was_leaving_stays_in_the_cluster_that_is_recovered_from_it() {
+        let (dir, master) = (tempfile::tempdir().unwrap(), Master::sample());
+        let dir = dir.path();
+        let keys = Keys::new(Authorities::generate(1).unwrap().pairs(), identity::service_account_key().unwrap());
+        crate::save(dir, &master, &keys, &[7; 32]).unwrap();
+        leaving::request(dir).unwrap();
+        master.save_as(&dir.join(IDENTITY)).unwrap();
+
+        finish(dir).unwrap();
+
+        assert!(!leaving::is_requested(dir));
+    }
 }
