@@ -42,6 +42,7 @@ const DELETED_DIRS: [&str; 3] = ["pki", "tokens", "data"];
 pub async fn run(dir: &Path) -> Result<String> {
     if leaving::is_done(dir) {
         let _lock = files::lock_with_timeout(dir).await?;
+        ensure!(leaving::is_done(dir), "{} holds a new master meanwhile, so nothing was deleted", dir.display());
         delete_keys_and_data(dir)?;
         return Ok("This master has left already, and the cluster's keys and data are deleted here.".to_owned());
     }
@@ -250,5 +251,23 @@ mod tests {
         run(dir).await.unwrap();
 
         assert_eq!(names_in(dir), ["backups", "data.diverged-1", "left", "lock", "manifests"]);
+    }
+
+    #[tokio::test]
+    async fn a_repeated_command_spares_a_master_that_is_created_while_it_waits() {
+        let (dir, master) = stopped_master();
+        let dir = dir.path();
+        leaving::request(dir).unwrap();
+        fs::remove_file(dir.join("master.json")).unwrap();
+        let lock = files::lock(dir).unwrap();
+        let create = async {
+            master.save(dir).unwrap();
+            drop(lock);
+        };
+
+        let (left, ()) = tokio::join!(biased; run(dir), create);
+
+        assert!(left.unwrap_err().to_string().contains("new master"));
+        assert!(dir.join("master.key").exists());
     }
 }
