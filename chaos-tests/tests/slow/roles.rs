@@ -129,6 +129,28 @@ fn a_survivor_rejoins_after_a_recovery() {
     assert_pod_and_volume_are_kept(&m1);
 }
 
+/// Nothing tells the survivor, which runs on, that it has a successor at an address that it does not know.
+#[test]
+fn a_survivor_rejoins_a_restored_cluster_once_that_has_taken_over() {
+    close_network();
+    let (m1, m2) = (Host::boot("m1", 0, 1), Host::boot("m2", 0, 2));
+    let without_pods = |line: &str| format!("unset KONTIKI_CGROUP_ROOT; {line} --disable-agent");
+    m1.ok(&without_pods("kontiki install server --init"));
+    let safe = tempfile::tempdir().expect("a directory");
+    let safe = safe.path().display();
+    m1.ok(&format!("kontiki snapshot save {safe}/snapshot; cp -a {SERVER_DIR}/{{master.*,pki}} {safe}"));
+
+    m2.ok(&format!("kontiki snapshot restore {safe}/snapshot --keys-from {safe} --name m2"));
+    m2.ok(&without_pods("kontiki install server"));
+    let line = without_pods(&join_line(&m2, "10.0.0.2", "server"));
+    advises(&m1, &line, "kontiki backup take-over");
+    m1.ok("kubectl create configmap original");
+
+    m2.ok("kontiki backup take-over; kubectl create configmap restored");
+    assert!(m1.ok(&line).contains(REJOINED));
+    m1.ok("kubectl get configmap restored");
+}
+
 #[test]
 fn a_worker_with_expired_or_revoked_certificates_is_told_to_join_again() {
     close_network();
