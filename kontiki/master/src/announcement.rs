@@ -13,7 +13,7 @@ use kontiki_access::objects::{self, Node};
 use store::Store;
 use tokio::time::{sleep, timeout};
 
-use crate::{backups::origin::Origin, join::JoinService};
+use crate::{join::JoinService, origin::Origin};
 
 const KUBELET_PORT: u16 = 10250;
 const TIMEOUT: Duration = Duration::from_secs(5);

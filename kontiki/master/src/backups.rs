@@ -29,11 +29,11 @@ use store::{Proposal, Store};
 use tokio::time::Instant;
 
 pub(crate) use self::local::Local;
-use self::{metrics::Metrics, origin::Origin};
+use self::metrics::Metrics;
+use crate::origin::Origin;
 
 mod local;
 mod metrics;
-pub(crate) mod origin;
 
 /// The directory for backups in a master's directory.
 pub const BACKUPS_DIR: &str = "backups";

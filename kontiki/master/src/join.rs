@@ -38,7 +38,7 @@ use kontiki_api::revocation::Certificate;
 use nodes::RevokedNodes;
 
 use crate::{
-    backups::origin::{Origin, id_text},
+    origin::{Origin, id_text},
     reply::Reply,
 };
 

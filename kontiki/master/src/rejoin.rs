@@ -43,7 +43,7 @@ use serde::{Deserialize, Serialize};
 use store::{RemovalReason, env::RealDisk};
 use tokio::time::Instant;
 
-use crate::{args::ServerArgs, backups::origin::id_text, creation, join::JoinService};
+use crate::{args::ServerArgs, creation, join::JoinService, origin::id_text};
 
 const REJOINING: &str = "rejoining.json";
 const SET_ASIDE: &str = "data.set-aside";

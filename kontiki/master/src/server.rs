@@ -272,7 +272,7 @@ fn renew_certificates(master: &Master, keys: &Keys, pki: &Path) -> Validity {
 
 /// A restored copy looks dead to the nodes of its original. A refusal with a reason would tell them that they are deleted.
 fn client_verifier(bundle: &str, store: Store) -> Result<Arc<ClientVerifier>> {
-    let is_shut_out = move |leaf: &Certificate| backups::origin::is_node_of_original(&store.view(), leaf);
+    let is_shut_out = move |leaf: &Certificate| crate::origin::is_node_of_original(&store.view(), leaf);
     ClientVerifier::shutting_out(bundle, Some(Box::new(is_shut_out)))
 }
 

@@ -33,8 +33,8 @@ use tokio::time::Instant;
 use self::{repositories::Repositories, transfers::Transfers};
 use crate::{
     args::BackupArgs,
-    backups::origin::{Origin, id_text},
     join::JoinService,
+    origin::{Origin, id_text},
     reply::{Failure, Reply},
 };
 

@@ -19,7 +19,7 @@ use serde_json::json;
 
 use super::{Routes, failure};
 use crate::{
-    backups::origin::Origin,
+    origin::Origin,
     reply::{Failure, Reply},
 };
 

@@ -15,7 +15,7 @@ use kontiki_pki::{identity::Settings, records};
 use serde::{Deserialize, Serialize};
 use store::{Store, View};
 
-pub(super) const ROW: &str = "/kontiki/backups/origin";
+const ROW: &str = "/kontiki/backups/origin";
 const FORMAT: u32 = 18;
 
 /// What a copy was restored from. It is empty for a cluster that has taken over.
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn a_copy_of_format_31_knows_the_originals_nodes() {
-        let row = include_bytes!("../../../../testing/fixtures/format-31/origin.json");
+        let row = include_bytes!("../../../testing/fixtures/format-31/origin.json");
         let origin = Origin::decode(row).unwrap();
         assert_eq!(origin.node_keys, Some(["key-of-w1".to_owned()].into()));
         assert_eq!(origin.encode().unwrap(), row.trim_ascii_end());
@@ -146,7 +146,7 @@ mod tests {
 
     #[test]
     fn a_copy_of_format_18_knows_the_originals_location_by_its_name_or_its_backups() {
-        let origin = Origin::decode(include_bytes!("../../../../testing/fixtures/format-18/origin.json")).unwrap();
+        let origin = Origin::decode(include_bytes!("../../../testing/fixtures/format-18/origin.json")).unwrap();
         let may_write = |location: &str, cluster: u64| {
             let entry = Entry { name: Name::new(jiff::Timestamp::UNIX_EPOCH, cluster, "m1"), bytes: 1 };
             origin.check(&location.parse().unwrap(), &[entry]).is_ok()
