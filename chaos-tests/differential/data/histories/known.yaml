@@ -107,6 +107,10 @@
   reason: A budget whose pods outlast their owner allows nothing, and keeps its last counts. Which those are is a race.
 
 # StatefulSets and DaemonSets.
+- detail: '^Pod/[^:]*: Kontiki has more, 1 against 0'
+  history: '^\{"family":"StatefulSet".*"fate":"relabelled".*"fate":"(deleted|evicted)"\}\}(,"change_leader")?\]\]\}$'
+  diverges: true
+  reason: A StatefulSet goes on as soon as the foreign pod with one of its names is gone. Kubernetes notices that only at its next retry.
 - detail: '^Pod/[^:]*: (Kontiki has fewer|\.metadata\.deletionTimestamp is "<time>" against null)|^PersistentVolumeClaim/[^:]*: \.metadata\.ownerReferences'
   history: '(("podManagementPolicy":"Parallel").*("CREATE\.pods(\.1)?"|"hard":\{"pods"|"CREATE\.persistentvolumeclaims\.1"|"DELETE\.pods")|("CREATE\.pods(\.1)?"|"hard":\{"pods"|"CREATE\.persistentvolumeclaims\.1"|"DELETE\.pods").*("podManagementPolicy":"Parallel")|"podManagementPolicy":"Parallel".*"fate":"relabelled").*("with":\{"spec":\{("replicas":[1-3]|"(ordinals|persistentVolumeClaimRetentionPolicy)":\{[^}]*\})\}\}|"fate":\{"exits":1\})\}\}(,"change_leader")?\]\]\}$'
   diverges: true
