@@ -7,7 +7,7 @@ use kontiki_host::files;
 
 const MARK: &str = "left";
 
-/// Records that the master of this directory was told to leave.
+/// Records that the master of this directory was asked to leave.
 pub fn request(dir: &Path) -> Result<()> {
     files::write_durably(&dir.join(MARK), b"this master was told to leave its cluster\n", 0o600)
 }
@@ -17,7 +17,7 @@ pub fn forget(dir: &Path) -> Result<()> {
     files::remove_durably(&dir.join(MARK))
 }
 
-/// Whether the master of this directory was told to leave. It may still be a member.
+/// Whether the master of this directory was asked to leave. It may still be a member.
 pub fn is_requested(dir: &Path) -> bool {
     dir.join(MARK).exists()
 }

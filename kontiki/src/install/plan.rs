@@ -74,7 +74,7 @@ impl Plan {
                 agent = Some(own);
             }
         } else {
-            // A former master without pods gets some now, and must keep them if it becomes a master again.
+            // A master that ran no pods gets some now, and must keep them if it becomes a master again.
             config.0.remove(kontiki_config::DISABLE_AGENT);
             agent = Some(effective.args_of(Service::Agent)?);
         }
