@@ -121,6 +121,8 @@ impl Site {
             "--advertise-address=192.0.2.1",
             "--profiling=false",
         ]);
+        // It tries every address of the range before it refuses a Service without a name.
+        command.arg("--service-cluster-ip-range=10.96.0.0/22");
         // The feature PodCertificateRequest needs this version.
         command.arg("--runtime-config=certificates.k8s.io/v1alpha1=true");
         // With the etcd of Debian 12, its cache takes seconds to begin a watch.
