@@ -217,7 +217,7 @@ fn content_of(server: &Server, step: &Step, response: &Response) -> Content {
 
     // A watch's response is a series of documents.
     let mut documents =
-        Vec::from_iter(serde_json::Deserializer::from_slice(&response.body).into_iter::<Value>().flatten());
+        Vec::from_iter(serde_json::Deserializer::from_str(&response.text()).into_iter::<Value>().flatten());
     let is_collection = |document: &Value| document.get("items").or(document.get("rows")).is_some();
     if step.may_be_watch() || documents.iter().any(is_collection) {
         let mut names = BTreeSet::new();
@@ -241,7 +241,7 @@ fn causes(response: &Response) -> Vec<String> {
     if !causes.is_empty() {
         return causes;
     }
-    vec![status["message"].as_str().map_or_else(|| String::from_utf8_lossy(&response.body).into_owned(), str::to_owned)]
+    vec![status["message"].as_str().map_or_else(|| response.text().into_owned(), str::to_owned)]
 }
 
 /// Each server also has objects of its own, such as its default roles, which are left out.

@@ -1,6 +1,7 @@
 //! An HTTP/1.1 client that sends a request byte for byte. Usual clients repair or refuse the paths and headers that we test.
 
 use std::{
+    borrow::Cow,
     io::{self, BufRead, BufReader, Read as _, Write as _},
     net::{Ipv4Addr, TcpStream},
     sync::Arc,
@@ -32,9 +33,14 @@ impl Response {
         matches!(self.code, 101 | 200..=299)
     }
 
+    /// Kubernetes returns the invalid UTF-8 that a client has put into managed fields.
+    pub(crate) fn text(&self) -> Cow<'_, str> {
+        String::from_utf8_lossy(&self.body)
+    }
+
     /// The body as JSON, or null.
     pub(crate) fn json(&self) -> serde_json::Value {
-        serde_json::from_slice(&self.body).unwrap_or_default()
+        serde_json::from_str(&self.text()).unwrap_or_default()
     }
 }
 

@@ -93,7 +93,7 @@ impl Server {
         if response.is_success() {
             return Ok(response.json());
         }
-        let body = String::from_utf8_lossy(&response.body).into_owned();
+        let body = response.text().into_owned();
         Err(Error::Refused { server: self.name, request: step.summary(), code: response.code, body })
     }
 

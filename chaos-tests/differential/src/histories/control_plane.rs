@@ -110,7 +110,7 @@ impl ControlPlane {
     /// Whether no key waits in any controller's queue.
     pub(super) fn has_empty_queues(&mut self) -> Result<bool> {
         let response = self.managers[0].send(&Step::new(ADMINISTRATOR, "GET", "/metrics"), Pace::Fast)?;
-        let metrics = String::from_utf8_lossy(&response.body);
+        let metrics = response.text();
         if metrics.contains(FOLLOWER_METRIC) {
             self.managers.rotate_left(1);
             return Ok(false);
