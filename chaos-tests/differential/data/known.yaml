@@ -23,7 +23,7 @@
   detail: '^services: 20. against 422 spec\.(ports\[\d\]\.nodePort|healthCheckNodePort): Invalid value: 30080: provided port is already allocated'
   reason: Kubernetes can lose track of a node port, and frees it only minutes later.
 - classes: [laxer]
-  detail: 'against 403 .*node "\S+" is not allowed to modify taints'
+  detail: 'against 403 .*node "\S+" is not allowed to (modify taints|update configSource)'
   request: '^PATCH \S*status\S* .*apply-patch'
   reason: A server-side apply to a status drops the spec before admission, and in Kubernetes after it.
 - classes: [laxer]
@@ -59,6 +59,10 @@
   detail: only Kontiki lists
   request: 'w(a|%61)tch.*Accept: application/json;as=PartialObjectMetadataList'
   reason: A watch that asks for a list of metadata gets each object's. Kubernetes ends it at its first event.
+- classes: [laxer]
+  detail: '^customresourcedefinitions: 200 [a-z ]*against 409 .*the object has been modified'
+  request: ^PUT
+  reason: kube-apiserver writes a CRD's status in the background, which can fall between the read and the write of an update.
 - classes: [laxer]
   detail: '^daemonsets: .*strconv\.ParseInt'
   reason: A DaemonSet's obsolete annotation with its template's generation is overwritten, even if it is no number.
@@ -111,6 +115,10 @@
   detail: 'against 400 .*(did not find expected <document start>|does not contain declared merge key|field label not supported: metadata.namespace)|accessreviews: .* metadata: |^(widgets|gadgets): 20. against 40[45]|^\w+: 200 against 405'
   reason: Kubernetes ignores the rest of a request here, such as a second document, a list item without its key, or a path's tail.
 - classes: [stricter]
+  detail: '200 against 409 .*Precondition failed: UID in precondition'
+  request: /(status|approval|ephemeralcontainers|resize)
+  reason: A write that names another UID is always refused. For some subresources, Kubernetes first replaces the metadata by the stored one.
+- classes: [stricter]
   detail: ignoreStoreReadErrorWithClusterBreakingPotential
   reason: Kontiki cannot delete unreadable objects through this API (docs/reference/differences.md). 1.34 ignores the option.
 
@@ -123,7 +131,7 @@
   detail: '\.preventPodSchedulingIfMissing is false against null|^horizontalpodautoscalers: \.metadata\.generation|^pods: \.metadata\.labels\.topology\.kubernetes\.io/zone is "a" against null|\.metadata\.deletion\w+ is null against'
   reason: 1.37 has more defaults, gives a bound pod its node's zone, counts an autoscaler's generations, and lets no creation set the fields of a deletion.
 - classes: [stored, response]
-  detail: 'credential-id is null against|\.status\.incomplete is false against true|^serviceaccounts: \.metadata\.uid is null|\.status\.token is ".{0,40}" against|^tokenreviews: \.status\.'
+  detail: 'credential-id is null against|\.status\.incomplete is false against true|^serviceaccounts: \.metadata\.uid is null|\.status\.token is "" against|^tokenreviews: \.status\.'
   reason: Kontiki reveals less. It omits a certificate's digest, an account's UID, and the token of a dry run, and calls a node's rules complete.
 - classes: [stored, response]
   detail: '\.status\.selector is|^customresourcedefinitions: \.metadata\.deletionGracePeriodSeconds is 0|\.metadata\.generation is \d+ against \d|current-metrics|^pods: \.spec\.tolerations is .*"operator":"Exists"}\] against \[\{"operator":"Exists"}\]|^services: \.spec\.internalTrafficPolicy is|lastPhaseTransitionTime'
@@ -143,9 +151,9 @@
   detail: '^selfsubjectrulesreviews: \.status\.(nonR|r)esourceRules'
   reason: The default roles group their rules differently, and cover Kontiki's kinds and those of 1.37.
 - classes: [stored, response]
-  detail: '^customresourcedefinitions: \.metadata\.(annotations|labels)\S* is .* against null'
+  detail: '^customresourcedefinitions: \.metadata\.(annotations|labels)\S* is '
   request: apply-patch
-  reason: In Kubernetes, an apply can remove a CRD's annotation that was written through its status.
+  reason: 1.34 does not record who has written a CRD's metadata through its status, so a later apply removes other annotations and labels.
 - classes: [stored, response]
   detail: '^secrets: \.data\.token is .* against null'
   request: 'system:kube-controller-manager|system:apiserver'

@@ -59,7 +59,7 @@
   history: '\{"patch":\{"target":"CustomResourceDefinition/.*"served":false.*\{"delete":\{"target":"(Widget/a|CustomResourceDefinition/[^"]*)"(,"cascade":"\w+")?\}\}(,"change_leader")?\]\]\}$'
   diverges: true
   reason: Kubernetes neither orphans nor finishes a foreground deletion through a version that is no longer served.
-- detail: '^(ConfigMap|ClusterRole|Widget|Namespace)/.*: (Kontiki has more|\.metadata\.deletionTimestamp is null against|\.metadata\.ownerReferences is null against)'
+- detail: '^(ConfigMap|ClusterRole|Widget|Namespace)/.*: (Kontiki has more|\.metadata\.deletionTimestamp is null against|\.metadata\.ownerReferences is (null against|\[.* against \[))'
   history: '"orphan"\],"name":"([^"]*","ownerReferences"|(\{ns\}-)?(a".*[/-]a|b".*[/-]b|c".*[/-]c|d".*[/-]d|e".*[/-]e|f".*[/-]f|g".*[/-]g|h".*[/-]h|i".*[/-]i|second".*[/-]second)","with":\{"metadata":\{"ownerReferences":\[\{).*"Foreground"|"foregroundDeletion"\].*"orphan"\]|"orphan"\].*"foregroundDeletion"\]'
   diverges: true
   reason: A dependent's finalizer orphan also holds when its owner is deleted in the foreground. Kubernetes then deletes what it protects.
