@@ -76,6 +76,7 @@ pub(super) async fn create(context: &RequestContext, body: Body) -> Result<Respo
     response.metadata().creation_timestamp().set(apimachinery::time::format(now));
     response.spec().audiences().set(audiences);
     response.spec().expiration_seconds().set(seconds);
+    response.status().unset();
     if !options.dry_run {
         response.status().token().set(token);
     }
