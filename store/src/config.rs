@@ -61,8 +61,12 @@ pub struct Timing {
     pub election_min: Duration,
     /// Also the leader's lease.
     pub election_max: Duration,
-    /// A voter that the leader has not heard of for so long is lost: a learner in sync takes its place.
+    /// A voter that is silent or impaired for so long is lost: it becomes a spare if other voters tolerate more failures.
     pub voter_lost: Duration,
+    /// A spare that was lost must be healthy for so long before it votes. Each further loss doubles that, up to an hour.
+    pub spare_returned: Duration,
+    /// The second of two members must be healthy for so long before it votes, since a third one often follows.
+    pub second_voter: Duration,
     /// A session that has not written for so long is ended: what it sends again is refused, not answered.
     pub session_idle: Duration,
 }
@@ -74,7 +78,9 @@ impl Default for Timing {
             heartbeat: ms(40),
             election_min: ms(100),
             election_max: ms(200),
-            voter_lost: Duration::from_secs(600),
+            voter_lost: Duration::from_secs(30),
+            spare_returned: Duration::from_secs(60),
+            second_voter: Duration::from_secs(10),
             session_idle: Duration::from_secs(600),
         }
     }

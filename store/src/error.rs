@@ -90,9 +90,9 @@ pub enum Error {
     /// Nothing was changed.
     #[error("kontiki: the response would be too large: request keys only, fewer keys at once, or no previous values")]
     AnswerTooLong,
-    /// A second voter, or a fourth, only adds a way to lose the quorum.
-    #[error("kontiki: the number of voters must stay odd: add one more member, and both are promoted automatically")]
-    EvenVoters,
+    /// The promotion of a healthy spare is refused.
+    #[error("kontiki: this member stays a spare, and gets a vote automatically when the cluster needs it")]
+    VoteNotNeeded,
     #[error("kontiki: {0}")]
     Invalid(String),
     #[error("kontiki: {0}")]
@@ -156,7 +156,7 @@ kinds! {
         NotSupportedForLearner => (33, FailedPrecondition),
         AnswerForgotten => (35, Unavailable),
         AnswerTooLong => (38, ResourceExhausted),
-        EvenVoters => (39, FailedPrecondition),
+        VoteNotNeeded => (39, FailedPrecondition),
     }
     carrying {
         Compacted => (10, OutOfRange),

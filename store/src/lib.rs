@@ -14,7 +14,7 @@
 //! member          the `Store` handle, the service for peers, status, shutdown
 //! maintenance     background work: lease expiry, alarms, hash checks, compaction
 //! restore         offline restore and recovery
-//! membership      adding, promoting and removing members
+//! membership      adding and removing members, choosing the voters
 //! consensus       a running replica: proposals, linearizable reads, elections, health
 //! raft            the openraft adapter: log storage, state machine, network
 //! storage         write-ahead log, checkpoints, snapshots, data directory
@@ -66,7 +66,7 @@ pub use member::{
     status::Status,
     store::Store,
 };
-pub use membership::{JoinOptions, Member};
+pub use membership::{JoinOptions, Member, planner::voters_among};
 pub use mvcc::{
     overflow::set_overflow,
     range::KeyRange,

@@ -4,6 +4,7 @@ pub(crate) mod alarms;
 mod disk_handover;
 pub(crate) mod disk_space;
 pub(crate) mod hash_check;
+mod health_history;
 pub(crate) mod leader_tasks;
 pub(crate) mod log_compaction;
 pub(crate) mod log_positions;

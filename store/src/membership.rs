@@ -2,6 +2,8 @@
 
 pub(crate) mod disk_reports;
 pub(crate) mod feature_level;
+pub(crate) mod planner;
+mod voters;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -48,7 +50,7 @@ pub struct Member {
     pub peer_urls: Vec<String>,
     /// Where clients reach it.
     pub client_urls: Vec<String>,
-    /// It has no vote (yet).
+    /// It has no vote: it is new, or a spare.
     pub learner: bool,
 }
 
@@ -289,93 +291,29 @@ impl Cluster {
     async fn remove(&self, id: u64) -> Result<i64, Failure> {
         let members = self.members();
         let member = members.iter().find(|member| member.id == id).ok_or_else(|| self.unless_under_way(id))?;
-        let others: BTreeSet<u64> = self.replica.raft.voter_ids().filter(|voter| *voter != id).collect();
-        if !member.learner {
-            if others.is_empty() {
-                self.pass_the_only_vote_on().await?;
-                // The rest is done as for any learner, when it is asked for again.
-                return Err(Failure::Busy);
-            }
-            self.wait_for_majority(&others).await?;
-        }
-        if id == self.replica.id()
-            && let Some(successor) = self.replica.best_successor()
-        {
+        let change = if member.learner { None } else { Some(self.plan_removal(id).await?) };
+
+        let is_self = id == self.replica.id();
+        if is_self && let Some(successor) = self.replica.best_successor() {
             // Somebody else carries it out, so that the group is never without a leader.
             self.hand_over(successor).await?;
             return Err(Failure::NotLeader);
         }
-        if member.learner {
-            self.change(ChangeMembers::RemoveNodes([id].into())).await?;
-            return Ok(0);
+
+        if let Some(change) = change {
+            self.change_voters(change).await?;
         }
-        let voters = self.voters_without(id, others);
-        // One change: the one that goes loses its vote as another one gets or gives up its own.
-        self.change(ChangeMembers::ReplaceAllVoters(voters)).await?;
+        if is_self {
+            // It was the only voter. When the request is repeated, it has a successor.
+            return Err(Failure::Busy);
+        }
         self.change(ChangeMembers::RemoveNodes([id].into())).await?;
         Ok(0)
-    }
-
-    /// The only voter becomes a learner as a learner in sync becomes the only voter. There are never two that must both be
-    /// there, but for the moment of the change; the leader finishes one that was cut short.
-    async fn pass_the_only_vote_on(&self) -> Result<(), Failure> {
-        let heir = found_within(ALIVE, || self.replica.heir()).await.ok_or(Error::NotEnoughStartedMembers)?;
-        self.change(ChangeMembers::ReplaceAllVoters([heir].into())).await?;
-        Ok(())
     }
 
     /// Whether a member is silent, or is so soon: it may have stopped a moment ago.
     async fn falls_silent(&self, id: u64) -> bool {
         found_within(ALIVE + LOOK_AGAIN, || (!self.replica.is_alive(id)).then_some(())).await.is_some()
-    }
-
-    /// Whoever has just begun to lead has not heard of everybody yet. An impaired member does not count.
-    async fn wait_for_majority(&self, voters: &BTreeSet<u64>) -> Result<(), Failure> {
-        let counts = |id: &&u64| self.replica.is_alive(**id) && self.replica.health.verdict_on(**id).is_none();
-        let majority = || (voters.iter().filter(counts).count() > voters.len() / 2).then_some(());
-        Ok(found_within(ALIVE, majority).await.ok_or(Error::NotEnoughStartedMembers)?)
-    }
-
-    /// The voters once one of them is gone. Their number is odd: a learner in sync takes the place, or, where there is
-    /// none, the voter that has least of the log becomes a learner, since an even number only adds a way to lose.
-    fn voters_without(&self, gone: u64, mut others: BTreeSet<u64>) -> BTreeSet<u64> {
-        if !others.len().is_multiple_of(2) || others.is_empty() {
-            return others;
-        }
-        let heir = self.replica.in_sync().into_iter().find(|id| *id != gone && self.replica.is_alive(*id));
-        match heir {
-            Some(heir) => drop(others.insert(heir)),
-            None => {
-                let metrics = self.replica.raft.data_metrics();
-                let data = metrics.borrow_watched();
-                let matched = |id: &u64| data.replication.as_ref().and_then(|all| all.get(id).copied().flatten());
-                let last = others
-                    .iter()
-                    .copied()
-                    .filter(|id| *id != self.replica.id())
-                    .min_by_key(|id| (self.replica.is_alive(*id), self.replica.health.is_fit(*id), matched(id)));
-                if let Some(last) = last {
-                    others.remove(&last);
-                }
-            }
-        }
-        others
-    }
-
-    /// Gives the place of a lost voter to a learner, in one change; `false` when it has to be tried again.
-    pub(crate) async fn replace_voter(&self, lost: u64, heir: u64) -> bool {
-        let mut others: BTreeSet<u64> = self.replica.raft.voter_ids().filter(|voter| *voter != lost).collect();
-        let voters = if others.insert(heir) { others } else { self.voters_without(lost, others) };
-        let replaced = self.change(ChangeMembers::ReplaceAllVoters(voters)).await.is_ok();
-        replaced && self.change(ChangeMembers::RemoveNodes([lost].into())).await.is_ok()
-    }
-
-    /// Takes a member that is gone out of the group; one with a vote first loses that to a learner that comes in its place.
-    pub(crate) async fn retire_previous(&self, previous: u64, heir: u64) -> bool {
-        if self.replica.is_voter(previous) {
-            return self.replace_voter(previous, heir).await;
-        }
-        self.change(ChangeMembers::RemoveNodes([previous].into())).await.is_ok()
     }
 
     /// Whether a member belongs to the group, by the word of a leader with whom a quorum agrees.
@@ -407,33 +345,13 @@ impl Cluster {
             let is_settled = voters.is_none_or(|voters| voters.contains(&id));
             return Err(if is_settled { Error::MemberNotLearner.into() } else { Failure::Busy });
         }
-        let mut ready = self.replica.in_sync();
-        if !ready.remove(&id) {
-            return Err(Error::LearnerNotReady.into());
-        }
-        if self.replica.voters_changing() {
-            return Err(Failure::Busy);
-        }
-        let mut promoted = BTreeSet::from([id]);
-        if !self.replica.raft.voter_ids().count().is_multiple_of(2) {
-            promoted.insert(ready.into_iter().find(|other| self.replica.is_alive(*other)).ok_or(Error::EvenVoters)?);
-        }
-        self.add_voters(promoted).await
-    }
-
-    async fn add_voters(&self, ids: BTreeSet<u64>) -> Result<i64, Failure> {
-        self.change(ChangeMembers::AddVoterIds(ids)).await?;
+        self.promote_spare(id).await?;
         Ok(0)
-    }
-
-    /// Gives learners their votes; `false` when it has to be tried again.
-    pub(crate) async fn promote_all(&self, ids: BTreeSet<u64>) -> bool {
-        self.add_voters(ids).await.is_ok()
     }
 
     /// Carries out the second half of a change whose leader went away after the first.
     pub(crate) async fn finish_change(&self) -> bool {
-        self.add_voters(BTreeSet::new()).await.is_ok()
+        self.change(ChangeMembers::AddVoterIds(BTreeSet::new())).await.is_ok()
     }
 
     async fn update(&self, id: u64, mut info: MemberInfo) -> Result<i64, Failure> {

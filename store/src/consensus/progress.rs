@@ -39,6 +39,11 @@ impl Replica {
         id == self.id() || self.silence(id).is_some_and(|silence| silence < self.peers.latency.at_least(ALIVE))
     }
 
+    /// Whether the member is alive, and no majority finds it impaired.
+    pub(crate) fn is_healthy(&self, id: u64) -> bool {
+        self.is_alive(id) && self.health.verdict_on(id).is_none()
+    }
+
     /// How long the leader has not heard of the member; `None` when it never has since it leads.
     pub(crate) fn silence(&self, id: u64) -> Option<Duration> {
         let metrics = self.raft.data_metrics();

@@ -105,11 +105,6 @@ impl Replica {
         self.raft.voter_ids().any(|voter| voter == id)
     }
 
-    /// A learner that is in sync and alive, and so could take over a vote.
-    pub(crate) fn heir(&self) -> Option<u64> {
-        self.in_sync().into_iter().find(|id| self.is_alive(*id))
-    }
-
     /// The configured timing, adjusted to the measured latency.
     pub(crate) fn timing(&self) -> Timing {
         self.peers.latency.timing(self.config.timing)

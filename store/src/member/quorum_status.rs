@@ -1,4 +1,4 @@
-//! Which voters a member cannot reach. It needs no quorum to tell.
+//! Which of the others a member cannot reach. It needs no quorum to tell.
 
 use std::{fmt, time::Duration};
 
@@ -42,14 +42,26 @@ impl Store {
     /// Which voters this member cannot reach, from its own probes. A voter is listed at the latest 0.7 s after it fell silent on a
     /// LAN, and later where latency is high.
     pub fn quorum_status(&self) -> QuorumStatus {
-        let replica = &self.inner.replica;
-        let limit = PROBE_EVERY + replica.peers.latency.at_least(replica.config.timing.election_max);
         let voters: Vec<Member> = self.members().into_iter().filter(|member| !member.learner).collect();
         let (count, needed) = (voters.len(), voters.len() / 2 + 1);
         let unreachable = voters.into_iter().filter_map(|member| {
-            let silent_for = replica.peers.latency.silence(member.id).filter(|silence| *silence > limit)?;
+            let silent_for = self.silent_for(member.id)?;
             Some(UnreachableVoter { member, silent_for })
         });
         QuorumStatus { voters: count, needed, unreachable: unreachable.collect() }
+    }
+
+    /// Whether a voter or a spare is this member, or responds to its probes. After a start, none does until its first response.
+    pub fn reaches(&self, member: u64) -> bool {
+        let replica = &self.inner.replica;
+        let has_responded = replica.peers.latency.round_trip(member).is_some();
+        member == replica.id() || has_responded && self.silent_for(member).is_none()
+    }
+
+    /// The time since a member's last response, if the next one is overdue.
+    fn silent_for(&self, member: u64) -> Option<Duration> {
+        let replica = &self.inner.replica;
+        let limit = PROBE_EVERY + replica.peers.latency.at_least(replica.config.timing.election_max);
+        replica.peers.latency.silence(member).filter(|silence| *silence > limit)
     }
 }

@@ -37,7 +37,7 @@ pub struct Status {
     pub fsync_p99: Duration,
     /// How long the flush of the log that is under way has taken so far; zero when there is none.
     pub fsync_pending: Duration,
-    /// It has no vote (yet).
+    /// It has no vote: it is new, or a spare.
     pub learner: bool,
     /// A change of the voters is under way: until it ends, both the old and the new ones must agree to everything.
     pub voters_changing: bool,

@@ -305,7 +305,7 @@ impl Store {
         self.inner.cluster.members()
     }
 
-    /// Adds a member as a learner; it gets a vote by itself once it has caught up and the number of voters stays odd. The caller
+    /// Adds a member as a learner; it gets a vote by itself once it has caught up and the cluster needs it. The caller
     /// vouches that its program has this member's feature level.
     pub async fn member_add(
         &self,
@@ -331,7 +331,7 @@ impl Store {
         self.change_members(Request::Remove { id }).await
     }
 
-    /// Gives a learner its vote.
+    /// Gives a learner its vote without the usual wait, if the cluster needs it.
     pub async fn member_promote(&self, id: u64) -> Result<(), Error> {
         self.change_members(Request::Promote { id }).await
     }

@@ -34,7 +34,7 @@ fn reported_members(membership: &openraft::Membership<u64, MemberInfo>) -> Vec<M
 
 #[tonic::async_trait]
 impl Cluster for Service {
-    /// Adds a learner. It gets its vote when it has caught up, whatever the request says.
+    /// Adds a learner. It gets its vote when it has caught up and is needed, whatever the request says.
     async fn member_add(&self, request: Request<MemberAddRequest>) -> Reply<MemberAddResponse> {
         let peer_urls = request.into_inner().peer_urls;
         check_urls(&peer_urls)?;

@@ -212,6 +212,20 @@ async fn a_newer_command_is_refused_until_the_upgrade_is_committed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_silent_spare_holds_back_the_commit_by_name_until_it_is_removed() {
+    let mut cluster = Cluster::three(1).await;
+    cluster.members[&1].member_join(member(4), JoinOptions::default()).await.unwrap();
+    for id in 1..=3 {
+        cluster.restart(id, 2).await;
+    }
+
+    let refusal = cluster.commit().await.unwrap_err().to_string();
+    assert!(refusal.contains("m4 does not report its feature level: start or remove it"), "{refusal}");
+    cluster.members[&1].member_remove(4).await.unwrap();
+    assert_eq!(cluster.commit().await.unwrap(), 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_member_below_the_clusters_level_neither_joins_nor_restarts() {
     let mut cluster = Cluster::three(2).await;
     cluster.until_level(2).await;

@@ -205,6 +205,13 @@ impl Cluster {
         any.store().member_add(id, config.name, vec![config.peer_url], vec![config.client_url]).await.unwrap();
     }
 
+    /// Starts the voter 1, and the learner 2, which keeps waiting for a third member.
+    pub(crate) async fn init_with_learner(&mut self) {
+        self.timing.second_voter = Duration::from_hours(1);
+        self.init().await;
+        self.join(2).await;
+    }
+
     /// Three voters.
     pub(crate) async fn three() -> Self {
         let mut cluster = Self::new();

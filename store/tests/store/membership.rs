@@ -15,16 +15,14 @@ use testing::free_address;
 use crate::cluster::{Cluster, Node, get, put, put_within, until};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_second_member_waits_for_a_third_before_it_votes() {
+async fn a_second_member_serves_while_it_waits_for_a_third() {
     let mut cluster = Cluster::new();
-    cluster.init().await;
-    cluster.join(2).await;
+    cluster.init_with_learner().await;
     until(async || cluster.store(2).members().len() == 2).await;
     cluster.until_equal().await;
     cluster.until_voters(1).await;
     assert_eq!(get(cluster.store(2), "init").await.unwrap().as_deref(), Some("1"), "a learner reads");
     put(cluster.store(2), "from", "learner").await.unwrap();
-    assert_eq!(cluster.store(2).member_promote(2).await, Err(Error::EvenVoters));
     cluster.join(3).await;
     cluster.until_voters(3).await;
     for id in 1..=3 {
@@ -34,6 +32,19 @@ async fn a_second_member_waits_for_a_third_before_it_votes() {
         }
     }
     cluster.until_equal().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_promotion_by_hand_ends_the_wait_but_gives_no_needless_vote() {
+    let mut cluster = Cluster::new();
+    cluster.init_with_learner().await;
+    until(async || cluster.store(2).member_promote(2).await.is_ok()).await;
+    cluster.until_voters(2).await;
+
+    cluster.join(3).await;
+    cluster.until_voters(3).await;
+    cluster.join(4).await;
+    until(async || cluster.store(1).member_promote(4).await == Err(Error::VoteNotNeeded)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -50,8 +61,7 @@ async fn a_learner_that_is_promoted_by_hand_takes_another_one_with_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_learner_answers_a_change_of_the_members_with_what_it_has_made_of_them() {
     let mut cluster = Cluster::new();
-    cluster.init().await;
-    cluster.join(2).await;
+    cluster.init_with_learner().await;
     let mut client = ClusterClient::new(cluster.channel(2).await);
     // The only voter commits without it, so each answer races with the news.
     for port in 1..20 {
@@ -67,8 +77,7 @@ async fn a_learner_answers_a_change_of_the_members_with_what_it_has_made_of_them
 #[tokio::test(flavor = "multi_thread")]
 async fn a_learner_lists_its_own_change_of_the_members_as_soon_as_the_call_returns() {
     let mut cluster = Cluster::new();
-    cluster.init().await;
-    cluster.join(2).await;
+    cluster.init_with_learner().await;
     let learner = cluster.store(2);
 
     // The only voter commits without the learner, so each response races with the replication.
@@ -323,9 +332,10 @@ async fn a_removed_member_learns_of_it_and_stops() {
     cluster.store(leader).member_remove(gone).await.unwrap();
     tokio::time::timeout(Duration::from_secs(30), cluster.store(gone).stopped()).await.unwrap();
     assert_eq!(cluster.store(gone).removal_reason(), Some(RemovalReason::Removed));
-    // Of the two that are left one votes, so the other can be lost at no cost.
     cluster.kill(gone).await;
-    cluster.until_voters(1).await;
+    cluster.until_voters(2).await;
+    cluster.join(4).await;
+    cluster.until_voters(3).await;
     cluster.kill(absent).await;
     put(cluster.store(leader), "goes", "on").await.unwrap();
     // One that was removed while it was away learns of it at its next start.
@@ -349,8 +359,9 @@ async fn a_removed_member_learns_of_it_under_a_leader_that_it_has_never_heard_of
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_two_members_the_one_that_votes_can_leave() {
+async fn the_only_voter_of_two_members_can_leave() {
     let mut cluster = Cluster::new();
+    cluster.timing.second_voter = Duration::from_hours(1);
     cluster.init().await;
     // One after the other, until no machine is left that was there at first.
     for gone in 1..=2 {
@@ -385,8 +396,8 @@ async fn a_learner_takes_the_place_of_a_lost_voter_and_not_before_it_is_lost() {
     let votes = |store: &store::Store, id: u64| store.members().iter().any(|member| member.id == id && !member.learner);
     until(async || votes(cluster.store(leader), 4)).await;
     assert!(silent_since.elapsed() > Duration::from_secs(5), "after {:?}", silent_since.elapsed());
-    until(async || cluster.store(leader).members().iter().all(|member| member.id != lost)).await;
     cluster.until_voters(3).await;
+    assert!(cluster.store(leader).members().iter().any(|member| member.id == lost && member.learner));
     // One more may be lost now.
     let other = cluster.running().map(|store| store.status().member_id).find(|id| *id != leader && *id != 4).unwrap();
     cluster.kill(other).await;

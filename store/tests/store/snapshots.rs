@@ -33,8 +33,7 @@ async fn brittle_link(listener: TcpListener, to: SocketAddr, bytes: u64) {
 async fn a_snapshot_goes_on_where_its_connection_broke() {
     let mut cluster = Cluster::new();
     cluster.limits = Limits { log_bytes_max: 256 << 10, log_bytes_keep: 128 << 10, ..Limits::default() };
-    cluster.init().await;
-    cluster.join(2).await;
+    cluster.init_with_learner().await;
     cluster.until_equal().await;
     cluster.kill(2).await;
     // 8 MB that pack to no less than 6, and of which the log has lost the beginning.
