@@ -155,7 +155,7 @@ fn client_url(member: Place) -> String {
 }
 
 impl Cluster {
-    /// Members 1 to `members`, all voters.
+    /// Members 1 to `members`, of which as many vote as ever will.
     pub(crate) async fn create(rng: &Rng, settings: Settings) -> Self {
         let members = settings.members;
         let cluster = Self { net: Net::new(rng.fork()), rng: rng.fork(), settings, state: Arc::default() };
@@ -176,16 +176,16 @@ impl Cluster {
             }
             cluster.start(member, Start::Join).await.expect("a member joins");
         }
-        cluster.until_all_vote(members).await;
+        cluster.until_enough_vote().await;
         cluster
     }
 
-    async fn until_all_vote(&self, members: u64) {
+    async fn until_enough_vote(&self) {
         let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
         loop {
             let first = self.member(1).expect("the first member runs");
-            let voters = first.members().iter().filter(|member| !member.learner).count() as u64;
-            if voters == members - (members + 1) % 2 {
+            let voters = first.members().iter().filter(|member| !member.learner).count();
+            if voters == store::voters_among(self.places().len()) {
                 return;
             }
             assert!(tokio::time::Instant::now() < deadline, "the members do not become voters: {:?}", first.members());

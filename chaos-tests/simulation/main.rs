@@ -23,6 +23,7 @@ mod sick_members;
 mod table;
 mod timing;
 mod truth;
+mod voters;
 mod watcher;
 mod whole_stack;
 mod workload;

@@ -1,6 +1,6 @@
 //! The memory budget: it keeps what users store and rewrite from exhausting every master at once (docs/decisions/0100).
 //!
-//! Each master publishes its [`record`], and the smallest voter's gives the [`Limits`] of the store. Each follows its replica to
+//! Each master publishes its [`record`], and the smallest master's gives the [`Limits`] of the store. Each follows its replica to
 //! know the [`usage`] of every namespace, and counts the [`churn`] of its own clients. A write is refused when its namespace or
 //! its writer has taken too much of what is still free, so the cause of a shortage is refused while there is room for the others.
 //!
@@ -61,7 +61,7 @@ struct State {
     own: Limits,
     /// What this master's node has reserved, unless that is the whole budget.
     reserved: Option<u64>,
-    /// Those of the smallest voter.
+    /// Those of the smallest master.
     limits: Limits,
     usage: Usage,
     churn: Churn,

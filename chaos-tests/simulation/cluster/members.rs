@@ -39,7 +39,7 @@ impl Cluster {
         let voters = members.iter().filter(|member| !member.learner).count();
         let known: Vec<Place> = members.iter().map(|member| member.id).collect();
         let doubted = self.state.lock().machines.values().any(|machine| machine.in_doubt && !machine.gone);
-        !doubted && known == self.places() && voters >= 3 && voters == members.len() - (members.len() + 1) % 2
+        !doubted && known == self.places() && voters >= 3 && voters == store::voters_among(members.len())
     }
 
     /// Notes when a fault comes upon another: a member is down, held up or has something wrong with its disk, or a link is cut or slow.

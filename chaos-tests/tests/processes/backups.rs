@@ -242,7 +242,7 @@ fn the_store_shows_every_member() {
     let lines: Vec<&str> = table.out.lines().collect();
     assert!(lines[0].starts_with("ID "), "{}", table.out);
     assert_eq!(lines.iter().filter(|line| line.contains(" leader ")).count(), 1, "{}", table.out);
-    assert_eq!(lines.iter().filter(|line| line.contains(" learner ")).count(), 1, "{}", table.out);
+    assert_eq!(lines.iter().filter(|line| line.contains(" follower ")).count(), 1, "{}", table.out);
     assert_eq!(lines.iter().filter(|line| line.contains(" ms ") && line.ends_with("none")).count(), 2, "{}", table.out);
     let nobody = kontiki(&["store", "status", "--dir", "/nowhere"]);
     assert!(!nobody.success && nobody.err.contains("no cluster and no master in /nowhere"), "{}", nobody.all());

@@ -1,4 +1,4 @@
-//! The smallest voter's memory budget decides, and a master starts with a store that exceeds its own.
+//! The smallest master's memory budget decides, and a master starts with a store that exceeds its own.
 
 use std::fs::{self, File};
 
@@ -35,6 +35,25 @@ fn the_smallest_voter_decides_even_while_it_is_down() {
     cluster.signal("m2", "server", Signal::SIGKILL);
     let _large = ["m1", "m2"].map(|master| cluster.start_server(master, &["--memory-budget=1GiB"]));
     until_status_says(&cluster, "of 48 MiB");
+}
+
+#[test]
+fn a_spare_counts_only_while_it_responds_and_holds_back_no_rotation() {
+    let cluster = Cluster::up(program(), &["--masters", "4", "--workers", "0", "--server-arg=--memory-budget=1GiB"]);
+    let members = cluster.etcdctl(&["member", "list"]);
+    let row = members.lines().find(|row| row.ends_with("true")).expect("a learner");
+    let spare = row.split(", ").nth(2).expect("its name");
+
+    cluster.signal(spare, "server", Signal::SIGKILL);
+    let small = cluster.start_server(spare, &["--memory-budget=256MiB"]);
+    until_status_says(&cluster, "of 48 MiB");
+
+    small.signal(Signal::SIGKILL);
+    until_status_says(&cluster, "of 240 MiB");
+    let metrics = cluster.kubectl("kubectl").ok("get --raw /metrics");
+    assert!(metrics.contains(&format!("kontiki_master_reachable{{master=\"{spare}\"}} 0")), "{metrics}");
+    let rotated = cluster.kontiki_said("rotate", &["secrets-key"]);
+    assert!(rotated.success, "{}", rotated.all());
 }
 
 #[test]

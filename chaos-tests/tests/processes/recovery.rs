@@ -123,15 +123,14 @@ fn a_master_that_leaves_stops_by_itself_and_does_not_come_back() {
     });
     let log = fs::read_to_string(dir.with_file_name("server.log")).expect("its log");
     assert!(log.contains("this master has left its cluster"), "{log}");
-    // Two that are left: one votes, for two could only be lost twice as easily.
-    until_members(&cluster.host_dir(&other, "server"), (2, 1));
+    until_members(&cluster.host_dir(&other, "server"), (2, 2));
     cluster.kubectl("kubectl").against(&other).ok("create configmap goes --from-literal=on=x");
     assert!(["master.key", "pki", "data"].iter().all(|name| !dir.join(name).exists()));
     let mut again = cluster.start_server(&leader, &["--init"]);
     assert!(!again.ended());
     assert!(again.log().contains("has left its cluster"), "{}", again.log());
 
-    // The one that votes can leave, too. What the last one was told once, and what was not done, does not keep it from starting.
+    // The leader of two can leave, too. What the last one was told once, and what was not done, does not keep it from starting.
     let voter = cluster.leader();
     let last = cluster.masters().into_iter().map(|(name, _)| name).find(|name| *name != leader && *name != voter);
     let last = last.expect("the last one");
@@ -388,7 +387,7 @@ fn a_master_that_was_removed_while_away_comes_back_with_a_token_and_not_without(
         if said.success || said.all().contains("not found") { Ok(()) } else { Err(said.all()) }
     });
     let survivor = cluster.host_dir("m1", "server");
-    until_members(&survivor, (2, 1));
+    until_members(&survivor, (2, 2));
     let mut without = cluster.start_server("m2", &[]);
     assert!(!without.ended());
     assert!(without.log().contains("was removed from its cluster"), "{}", without.log());

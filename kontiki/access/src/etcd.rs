@@ -3,6 +3,7 @@
 use std::{path::Path, time::Duration};
 
 use anyhow::{Context as _, Result};
+use futures_util::future::{join_all, try_join};
 use hyper_util::{client::legacy::connect::HttpConnector, rt::TokioIo};
 use kontiki_host::files::PathContext as _;
 use kontiki_pki::Pair;
@@ -15,6 +16,8 @@ use store::{Impairment, WriteCoalescer, state_machine::Position};
 use tokio::net::TcpStream;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 use tower::ServiceExt as _;
+
+pub use store::voters_among;
 
 /// How long one call may take.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -84,6 +87,14 @@ impl Access {
     pub async fn members(&self, url: &str, linearizable: bool) -> Result<Vec<Member>> {
         let request = MemberListRequest { linearizable };
         Ok(ClusterClient::new(self.channel(url)?).member_list(request).await?.into_inner().members)
+    }
+
+    /// The members according to the master with the most recent log, and the end of that log. It needs no quorum. A master
+    /// that was away may still list voters that have been replaced.
+    pub async fn newest_members(&self, urls: &[&String]) -> Option<(Position, Vec<Member>)> {
+        let requests = urls.iter().map(|url| try_join(self.log_end(url), self.members(url, false)));
+        let responses = join_all(Vec::from_iter(requests)).await;
+        responses.into_iter().flatten().max_by_key(|(log_end, _)| *log_end)
     }
 
     /// Removes a member; its data stay where they are.

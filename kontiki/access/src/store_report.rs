@@ -183,7 +183,7 @@ impl StoreReport {
         }))
         .await;
         let most_recent = asked.iter().flatten().max_by_key(|(_, ((it, ..), _))| (it.raft_term, it.raft_applied_index));
-        let Some((url, (_, members))) = most_recent else {
+        let Some((url, ((recent, ..), members))) = most_recent else {
             let failures = target.masters.iter().zip(&asked).filter_map(|((name, url), result)| {
                 Some(format!("{name} ({url}): {}", result.as_ref().err()?.root_cause()))
             });
@@ -200,10 +200,21 @@ impl StoreReport {
         let replies: Vec<&Reply> =
             asked.iter().flatten().map(|(_, (reply, _))| reply).chain(others.iter().flatten()).collect();
         let newest = replies.iter().map(|(status, ..)| status.raft_index).max().unwrap_or(0);
-        let describe = |member: &Member| {
-            let own = replies.iter().find(|(status, ..)| status.header.is_some_and(|it| it.member_id == member.id));
-            MemberReport::new(member, own.copied(), newest)
+        let reply_of = |member: &Member| {
+            replies.iter().copied().find(|(status, ..)| status.header.is_some_and(|it| it.member_id == member.id))
         };
+
+        // Only a master with a leader is sure to know the current voters.
+        let mut members = members.clone();
+        if recent.leader == 0 {
+            let responding = members.iter().filter(|member| reply_of(member).is_some());
+            let urls = Vec::from_iter(responding.filter_map(|member| member.client_urls.first()));
+            if let Some((_, current)) = access.newest_members(&urls).await {
+                members = current;
+            }
+        }
+
+        let describe = |member: &Member| MemberReport::new(member, reply_of(member), newest);
         let mut report = Self { members: members.iter().map(describe).collect(), ..Self::default() };
         report.members.sort_by(|a, b| a.name.cmp(&b.name));
         report.warnings.extend(authority_ends(&access.authority, apimachinery::clock::now()));

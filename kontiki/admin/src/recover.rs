@@ -11,6 +11,7 @@
 //! ```
 
 use std::{
+    collections::BTreeSet,
     fs,
     path::{Path, PathBuf},
 };
@@ -85,6 +86,8 @@ struct Survey<'a> {
     /// What can be read of the log, and is of no use without what cannot.
     left_out: Option<LeftOut>,
     others: Vec<Other<'a>>,
+    /// According to the most recent log: this master may have missed a change of the voters.
+    voters: BTreeSet<u64>,
 }
 
 /// Another member, and what it answers.
@@ -109,7 +112,16 @@ impl<'a> Survey<'a> {
             Other { member, log_end: log_end.ok(), has_quorum: members.is_ok() }
         });
         let others = futures_util::future::join_all(asked).await;
-        Ok(Self { master, contents, damage: stopped.damage.as_deref(), left_out: stopped.left_out, others })
+
+        let responding = others.iter().filter(|other| other.log_end.is_some());
+        let urls = Vec::from_iter(responding.filter_map(|other| other.member.client_urls.first()));
+        let voters = match access.newest_members(&urls).await {
+            Some((log_end, members)) if log_end > contents.position => {
+                members.iter().filter(|member| !member.is_learner).map(|member| member.id).collect()
+            }
+            _ => contents.members.iter().filter(|member| !member.learner).map(|member| member.id).collect(),
+        };
+        Ok(Self { master, contents, damage: stopped.damage.as_deref(), left_out: stopped.left_out, others, voters })
     }
 
     fn text(&self) -> String {
@@ -125,7 +137,7 @@ impl<'a> Survey<'a> {
             text.push_str(&left_out(self.contents, left));
         }
         for Other { member, log_end, has_quorum } in &self.others {
-            let role = if member.learner { "learner" } else { "voter" };
+            let role = if self.voters.contains(&member.id) { "voter" } else { "learner" };
             let state = match log_end {
                 None => "does not respond".to_owned(),
                 Some(Position { term, index }) => {
@@ -149,10 +161,10 @@ impl<'a> Survey<'a> {
         if let Some(Other { member, .. }) = self.others.iter().find(|other| other.has_quorum) {
             bail!("{} answers with a quorum: start this master, there is nothing to recover", member.name);
         }
-        let voters = contents.members.iter().filter(|member| !member.learner).count();
-        let votes = |member: &Member| member.id == self.master.member_id && !member.learner;
-        let own = self.damage.is_none() && contents.members.iter().any(votes);
-        let answering = self.others.iter().filter(|other| !other.member.learner && other.log_end.is_some()).count();
+        let voters = self.voters.len();
+        let own = self.damage.is_none() && self.voters.contains(&self.master.member_id);
+        let responding = self.others.iter().filter(|other| other.log_end.is_some());
+        let answering = responding.filter(|other| self.voters.contains(&other.member.id)).count();
         let reachable = answering + usize::from(own);
         ensure!(
             reachable < voters / 2 + 1,
@@ -219,8 +231,14 @@ mod tests {
         for (term, index, has_more) in [(3, 40, false), (3, 41, true), (4, 30, true), (2, 50, false)] {
             let other =
                 Other { member: &contents.members[4], log_end: Some(Position { term, index }), has_quorum: false };
-            let survey =
-                Survey { master: &master, contents: &contents, damage: None, left_out: None, others: vec![other] };
+            let survey = Survey {
+                master: &master,
+                contents: &contents,
+                damage: None,
+                left_out: None,
+                others: vec![other],
+                voters: (1..=5).collect(),
+            };
             assert_eq!(survey.check().is_err(), has_more, "term {term}, index {index}");
         }
     }

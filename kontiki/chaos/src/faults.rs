@@ -74,7 +74,7 @@ pub(crate) enum Target {
     Master,
     /// One master, and each time another until all were hit. Before a cut, clients and agents are made to prefer it.
     EachMaster,
-    /// The leader, and as many others as make a majority.
+    /// The leader, and as many others as make a majority of the voters.
     Majority,
     /// All masters.
     Masters,

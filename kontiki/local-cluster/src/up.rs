@@ -405,9 +405,13 @@ impl Up {
         if has_history {
             rejoin::run(self, say).await?;
         }
+
+        let masters = self.cluster.masters().count();
+        let nodes = self.cluster.workers().count();
+        // A master that was away waits a minute or more for its vote, but three always have one.
+        let voters_min = if fresh { kontiki_access::etcd::voters_among(masters) } else { masters.min(3) };
         let watcher = Watcher::new(&self.cluster)?;
-        watcher.masters(self).await?;
-        let (masters, nodes) = (self.cluster.masters().count(), self.cluster.workers().count());
+        watcher.masters(self, voters_min).await?;
         let serve = if masters == 1 { "master serves" } else { "masters serve" };
         say(&format!("{masters} of {masters} {serve} ({})", self.elapsed()));
         if nodes > 0 {

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use store::{Proposal, Store, View, etcdserverpb::PutRequest};
+use store::{Member, Proposal, Store, View, etcdserverpb::PutRequest};
 
 /// A row's key is this and the member's ID. Releases that do not know the rows ignore them.
 const ROWS: &str = "/kontiki/memory/";
@@ -76,11 +76,18 @@ pub(super) fn own(store: &Store) -> Option<Limits> {
     read(&store.view(), store.header().member_id)
 }
 
-/// The lowest limits among the voters. One that is down counts too, since it has to hold the store when it returns.
+/// The masters whose budgets limit the cluster. A voter that is down counts, since the quorum may need it when it returns.
+/// A spare may get a vote at any time, so it counts while it responds.
+fn limiting_members(store: &Store) -> impl Iterator<Item = Member> {
+    store.members().into_iter().filter(|member| !member.learner || store.reaches(member.id))
+}
+
+/// The lowest limits among those masters.
 pub(super) fn smallest(own: Limits, store: &Store) -> Limits {
-    let (view, own_id) = (store.view(), store.header().member_id);
-    let voters = store.members().into_iter().filter(|member| !member.learner);
-    let all = voters.filter_map(|voter| if voter.id == own_id { Some(own) } else { read(&view, voter.id) });
+    let view = store.view();
+    let own_id = store.header().member_id;
+    let limits = |member: Member| if member.id == own_id { Some(own) } else { read(&view, member.id) };
+    let all = limiting_members(store).filter_map(limits);
     all.reduce(|a, b| Limits { budget: a.budget.min(b.budget), objects: a.objects.min(b.objects) }).unwrap_or(own)
 }
 
@@ -88,7 +95,7 @@ pub(super) fn smallest(own: Limits, store: &Store) -> Limits {
 pub(super) fn remedy(own: Limits, limits: Limits, store: &Store) -> String {
     let is_short =
         |id| read(&store.view(), id).is_some_and(|row| row.budget < own.budget && row.budget <= limits.budget);
-    let short = store.members().into_iter().filter(|member| !member.learner && is_short(member.id));
+    let short = limiting_members(store).filter(|member| is_short(member.id));
     match Vec::from_iter(short.map(|member| member.name)).join(", ").as_str() {
         "" => "raise --memory-budget on every master".to_owned(),
         names => format!(

@@ -23,7 +23,7 @@ const LARGE_OBJECT: u64 = 1 << 20;
 pub struct MemoryReport {
     /// This master's budget.
     pub budget: u64,
-    /// The smallest voter's, which decides for the store.
+    /// The smallest master's, which decides for the store.
     pub smallest_budget: u64,
     /// What all objects take.
     pub objects: u64,

@@ -72,20 +72,19 @@ pub(super) fn judge(store: &StoreReport, culprits: &[Culprit]) -> (bool, Vec<Fin
             format!("{responding} of {voters} voting masters respond, but only {up} have a leader"),
             "let the masters reach each other's Raft port in both directions",
         ),
-        None => Finding::failed(
-            "quorum",
-            format!("{responding} of {voters} voting masters respond, and {needed} are needed"),
-            format!("start the others ({START}); {MOVED_OR_LOST}"),
-        ),
+        None => {
+            let silent = store.members.iter().filter(|member| member.voter && member.role == Role::Silent);
+            let silent = Vec::from_iter(silent.map(|member| member.name.as_str())).join(", ");
+            Finding::failed(
+                "quorum",
+                format!("{responding} of {voters} voting masters respond, and {needed} are needed"),
+                format!("start the others that vote: {silent} ({START}); {MOVED_OR_LOST}"),
+            )
+        }
         Some(0) => Finding::warning(
             "quorum",
             format!("{state}; one more failure stops the cluster"),
             if up < voters { "bring the other masters back" } else { "add masters until there are three" },
-        ),
-        Some(margin) if voters.is_multiple_of(2) => Finding::warning(
-            "quorum",
-            format!("{state}; {margin} more may fail, no more than with {} masters", voters - 1),
-            "add or remove a master, so that their number is odd",
         ),
         Some(margin) => Finding::ok("quorum", format!("{state}; {margin} more may fail")),
     };
@@ -114,7 +113,8 @@ fn member(member: &MemberReport) -> Option<Finding> {
     if let Some(problem) = member.problem() {
         let fix = match &member.state {
             None => format!(
-                "start it ({START}) and open its ports; if it is gone, add a new master, which replaces it within 10 minutes"
+                "start it ({START}) and open its ports; if it is gone, add a new master, and run `etcdctl member remove {}`",
+                member.id
             ),
             Some(_) if member.role == Role::NoLeader => {
                 "check its disk, and its Raft port in both directions".to_owned()
@@ -124,11 +124,8 @@ fn member(member: &MemberReport) -> Option<Finding> {
             }
             Some(_) => format!("wait for it to catch up; if it does not, check the disk and the network of {name}"),
         };
-        return Some(Finding::failed("masters", format!("master {problem}"), fix));
-    }
-    if !member.voter {
-        let fix = "wait for it to be promoted; if it stays a learner, read its log";
-        return Some(Finding::warning("masters", format!("master {name} does not vote yet"), fix));
+        let role = if member.voter { "master" } else { "spare master" };
+        return Some(Finding::failed("masters", format!("{role} {problem}"), fix));
     }
     let micros = member.state.as_ref()?.fsync_p99_micros.filter(|micros| *micros > FSYNC_P99_ADVISED_MICROS)?;
     let message = format!("the fsync p99 of master {name} is {:.0} ms", micros / 1000.0);
@@ -264,12 +261,28 @@ mod tests {
         let of = |up, down| judge(&store(up, down), &[]);
         of(5, 0).1[0].assert(Level::Ok, &["2 more may fail"]);
         of(4, 1).1[0].assert(Level::Ok, &["4 of 5", "1 more may fail"]);
-        of(4, 0).1[0].assert(Level::Warning, &["odd"]);
+        of(2, 0).1[0].assert(Level::Warning, &["2 of 2", "one more failure", "three"]);
         of(2, 1).1[0].assert(Level::Warning, &["one more failure", "back"]);
         of(2, 1).1[1].assert(Level::Failed, &["master m3 does not respond", "systemctl start"]);
         of(1, 0).1[0].assert(Level::Warning, &["three"]);
         of(1, 2).1[0].assert(Level::Failed, &["2 are needed", "--peer", "kontiki recover"]);
         assert!(of(2, 1).0 && !of(2, 2).0);
+    }
+
+    #[test]
+    fn a_spare_is_a_fault_only_while_it_is_down() {
+        let with_spare = |up, down, role| {
+            let mut store = store(up, down);
+            let state = (role != Role::Silent).then(MemberState::default);
+            store.members.push(MemberReport { name: "m4".into(), role, state, ..MemberReport::default() });
+            judge(&store, &[]).1
+        };
+        with_spare(3, 0, Role::Learner).iter().for_each(|finding| finding.assert(Level::Ok, &[]));
+
+        let dead = with_spare(3, 0, Role::Silent);
+        dead[0].assert(Level::Ok, &["3 of 3", "1 more may fail"]);
+        dead[1].assert(Level::Failed, &["spare master m4 does not respond", "member remove"]);
+        with_spare(1, 2, Role::Silent)[0].assert(Level::Failed, &["the others that vote: m2, m3 ("]);
     }
 
     #[test]

@@ -109,6 +109,9 @@ mod tests {
         check(&[leader, silent, follower], "wait; m2 does not respond", &[false, true, false]);
         let alone = "interrupts the API; avoiding that takes 3 voters, and the cluster has 1";
         check(&[leader, learner], alone, &[false, true]);
+        let two = "interrupts the API; avoiding that takes 3 voters, and the cluster has 2";
+        check(&[leader, follower], two, &[false, false]);
+        check(&[leader, follower, follower, learner], "safe, one master at a time", &[true; 4]);
         assert!(!Restart::of(&report(&[follower; 3]), "0.9.0").settled);
     }
 

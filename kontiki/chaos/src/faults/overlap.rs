@@ -4,6 +4,8 @@
 //! different kinds and hit different hosts. Two masters may be hit of three. Nothing is promised of writes then, and nothing is
 //! counted on that needs a majority ([`crate::oracles::evidence::Evidence::without_majority`]).
 
+use kontiki_access::etcd::voters_among;
+
 use crate::faults::{Action, Fault, Target, cuts::Group};
 
 /// How many hosts a cluster has.
@@ -17,9 +19,9 @@ pub(crate) struct Size {
 }
 
 impl Size {
-    /// How many masters may be gone while the others go on.
+    /// How many masters may be gone while the others go on, even if all that are gone were voters.
     pub(crate) fn spare(self) -> usize {
-        self.masters.saturating_sub(1) / 2
+        voters_among(self.masters).saturating_sub(1) / 2
     }
 }
 
@@ -53,7 +55,7 @@ pub(crate) fn masters_taken(fault: &Fault, size: Size) -> usize {
         _ if fault.is_of_path() => 0,
         (_, Action::Cut(cut)) if cut.from == Group::Nodes => 0,
         (Target::Leader | Target::Follower | Target::Master | Target::EachMaster | Target::Each, _) => 1,
-        (Target::Majority, _) => size.masters / 2 + 1,
+        (Target::Majority, _) => size.masters - size.spare(),
         (Target::Masters, _) => size.masters,
     }
 }

@@ -2,9 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use kontiki_access::cluster::{Cluster, Host};
+use kontiki_access::{
+    cluster::{Cluster, Host},
+    etcd::voters_among,
+};
 
 use super::Target;
+
+/// How many of so many masters include a majority of the voters, whichever of them are spares.
+fn majority(masters: usize) -> usize {
+    masters - voters_among(masters).saturating_sub(1) / 2
+}
 
 /// The hosts, in the order in which they are hit; `pick` chooses where one of several is. None, while nobody leads whom that
 /// takes, or while another fault has those that it would be.
@@ -39,7 +47,7 @@ pub(crate) fn victims(
         Target::Nodes if cluster.workers().all(|host| host.master) => names(cluster.workers().collect()),
         Target::Nodes => names(cluster.workers().filter(|host| !host.master).collect()),
         Target::Majority => {
-            let others = masters.len() / 2;
+            let others = majority(masters.len()) - 1;
             std::iter::once(leader?.to_owned()).chain(followers.into_iter().take(others)).collect()
         }
         Target::Masters => masters,
@@ -60,6 +68,11 @@ pub(crate) fn victims(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_majority_leaves_too_few_masters_for_a_quorum_even_if_all_of_them_vote() {
+        assert_eq!([1, 2, 3, 4, 5, 6, 7].map(majority), [1, 2, 2, 3, 3, 4, 5]);
+    }
 
     #[test]
     fn victims_are_who_the_target_says() {

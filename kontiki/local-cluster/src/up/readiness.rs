@@ -1,4 +1,4 @@
-//! Waits until all masters serve and vote, and all nodes are Ready.
+//! Waits until all masters serve and enough of them vote, and all nodes are Ready.
 
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
@@ -66,10 +66,8 @@ impl Watcher {
         })
     }
 
-    /// All masters answer, and as many vote as an odd number allows.
-    pub(super) async fn masters(&self, up: &mut Up) -> Result<()> {
-        let voters = self.addresses.len() - (self.addresses.len() + 1) % 2;
-        let learners = self.addresses.len() - voters;
+    /// All masters answer and are members, and at least so many of them vote.
+    pub(super) async fn masters(&self, up: &mut Up, voters_min: usize) -> Result<()> {
         until(
             "not all masters serve",
             || up.tend(),
@@ -78,8 +76,9 @@ impl Watcher {
                 for address in &self.addresses {
                     anyhow::ensure!(health.get(address) == Some(&Health::Ready), "{address} is not ready");
                 }
-                let found = self.etcd.voters_and_learners(&self.etcd_url).await?;
-                anyhow::ensure!(found == (voters, learners), "{} voters and {} learners", found.0, found.1);
+                let (voters, learners) = self.etcd.voters_and_learners(&self.etcd_url).await?;
+                let is_complete = voters >= voters_min && voters + learners == self.addresses.len();
+                anyhow::ensure!(is_complete, "{voters} voters and {learners} learners");
                 Ok(())
             },
         )

@@ -12,12 +12,11 @@ use store::Store;
 use super::{Gauge, encode_gauge, on_scrape};
 
 const HAS_QUORUM: Gauge = ("kontiki_master_has_quorum", "1 while this master is part of a quorum");
-const REACHABLE: Gauge = ("kontiki_master_reachable", "1 for each voting master that responds to this one, else 0");
+const REACHABLE: Gauge = ("kontiki_master_reachable", "1 for each master that responds to this one, else 0");
 const IMPAIRED: Gauge = ("kontiki_master_impaired", "1 for each sick master, or its link to the peer");
 
 pub(super) fn register(api: &ApiServer, store: Store) {
     on_scrape(api, move |mut encoder| {
-        let unreachable = store.quorum_status().unreachable;
         let members = store.members();
         // The encoder does not escape a label.
         let name = |id| members.iter().find(|it| it.id == id).map(|it| it.name.replace(['"', '\\', '\n'], "?"));
@@ -26,11 +25,10 @@ pub(super) fn register(api: &ApiServer, store: Store) {
             Some((vec![("master", name(it.member)?), ("peer", peer), ("symptom", it.symptom.name().to_owned())], 1))
         });
         encode_gauge(&mut encoder, IMPAIRED, impaired)?;
-        let voters = members.iter().filter(|member| !member.learner).map(|voter| {
-            let responds = unreachable.iter().all(|silent| silent.member.id != voter.id);
-            (vec![("master", name(voter.id).unwrap_or_default())], responds.into())
-        });
-        encode_gauge(&mut encoder, REACHABLE, voters)?;
+        let reachable = members
+            .iter()
+            .map(|member| (vec![("master", name(member.id).unwrap_or_default())], store.reaches(member.id).into()));
+        encode_gauge(&mut encoder, REACHABLE, reachable)?;
         let metric = encoder.encode_descriptor(HAS_QUORUM.0, HAS_QUORUM.1, None, MetricType::Gauge)?;
         ConstGauge::new(i64::from(store.has_quorum())).encode(metric)
     });

@@ -19,7 +19,7 @@ import type { Tone } from "../../lib/objects";
 const ROLES: Record<Role, [Tone, string]> = {
   leader: ["good", "Leader"],
   follower: ["good", "Follower"],
-  learner: ["busy", "Learner"],
+  learner: ["good", "Learner"],
   "no-leader": ["warn", "No leader"],
   silent: ["bad", "Not responding"],
 };
