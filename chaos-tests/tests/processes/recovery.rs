@@ -108,6 +108,46 @@ fn one_survivor_of_three_becomes_a_new_group_and_the_old_members_are_fenced() {
 }
 
 #[test]
+fn commands_do_not_go_by_the_voters_of_a_master_that_was_demoted_while_away() {
+    let cluster = Cluster::up(program(), &["--workers", "0", "--masters", "4"]);
+    let members = cluster.etcdctl(&["member", "list"]);
+    let rows = members.lines().map(|row| Vec::from_iter(row.split(", ")));
+    let (spares, voters): (Vec<_>, Vec<_>) = rows.partition(|row| row.last() == Some(&"true"));
+    let [demoted, survivor, lost] = [0, 1, 2].map(|at| voters[at][2]);
+    let [spare_id, _, spare, ..] = spares[0][..] else { panic!("{members}") };
+
+    // A promotion by hand swaps the two without the wait of 30 s.
+    cluster.signal(demoted, "server", Signal::SIGKILL);
+    eventually_blocking(TIMEOUT, || {
+        let said = run(&mut cluster.etcdctl_command(&["member", "promote", spare_id]));
+        let list = run(&mut cluster.etcdctl_command(&["member", "list"])).out;
+        let has_swapped = list.lines().any(|row| row.contains(&format!(", {demoted}, ")) && row.ends_with("true"));
+        if has_swapped { Ok(()) } else { Err(said.all()) }
+    });
+    // Only the survivor can complete the quorum for this write, so it has the change too.
+    cluster.signal(lost, "server", Signal::SIGKILL);
+    eventually_blocking(TIMEOUT, || {
+        let said = run(&mut cluster.etcdctl_command(&["put", "/after", "the swap"]));
+        if said.success { Ok(()) } else { Err(said.all()) }
+    });
+    cluster.signal(spare, "server", Signal::SIGKILL);
+    until_silent(&cluster, spare);
+
+    // By its own list, the demoted master and the survivor are a quorum.
+    let dir = cluster.host_dir(demoted, "server");
+    let refused = recover(&dir, &[]);
+    assert!(refused.err.contains(&format!("{survivor} has more of the log")), "{}", refused.all());
+
+    let _demoted = cluster.start_server(demoted, &[]);
+    let missing = format!("start the others that vote: {}, {} (", lost.min(spare), lost.max(spare));
+    eventually_blocking(TIMEOUT, || {
+        let said = run(Command::new(program()).args(["why", "--dir"]).arg(&dir)).all();
+        let is_back = !said.contains(&format!("{demoted} does not respond"));
+        if is_back && said.contains(&missing) { Ok(()) } else { Err(said) }
+    });
+}
+
+#[test]
 fn a_master_that_leaves_stops_by_itself_and_does_not_come_back() {
     let cluster = Cluster::up(program(), &["--workers", "0"]);
     let leader = cluster.leader();

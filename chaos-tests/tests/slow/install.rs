@@ -104,6 +104,8 @@ fn the_other_masters_find_one_that_boots_with_a_new_address() {
     m1.ok("kontiki install server --init");
     let token = m1.ok("kontiki token create --role master");
     m2.ok(&format!("kontiki install server --join https://10.0.0.1:6443 --token {}", token.trim()));
+    // Once both vote, they must find each other without a quorum.
+    steps(&m1, "eventually eval 'kontiki store status | grep follower'");
     m2.ok(&format!("kill -KILL {} {}", m2.pid("server"), m2.pid("agent")));
     m2.ok("ip address flush dev eth0; ip address add 10.0.0.22/24 dev eth0");
 

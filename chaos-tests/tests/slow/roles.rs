@@ -25,13 +25,14 @@ fn advises(host: &Host, command: &str, advice: &str) {
     assert!(!said.success && said.err.contains(advice), "{command}:\n{}", said.all());
 }
 
-/// Two masters. The second has a pod with a note in its volume, and one in its container.
+/// Two masters that both vote. The second has a pod with a note in its volume, and one in its container.
 fn two_masters() -> (Host, Host) {
     let (m1, m2) = (Host::boot("m1", 0, 1), Host::boot("m2", 0, 2));
     install(&[&m1], "", &[]);
     add_images(&m2, &["busybox"]);
     m2.ok(&join_line(&m1, "10.0.0.1", "server"));
     steps(&m1, r#"claim data local; pod db data "$(on m2)"; up db; inside db 'echo kept | tee /v/note /note'"#);
+    steps(&m1, "eventually eval 'kontiki store status | grep follower'");
     (m1, m2)
 }
 
