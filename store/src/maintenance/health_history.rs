@@ -60,12 +60,24 @@ impl HealthHistory {
     /// The member's present condition if that has lasted long enough, and otherwise [`Condition::Pending`].
     pub(super) fn condition(&self, member: &Candidate, timing: Timing) -> Condition {
         let now = Instant::now();
-        let first_wait = if self.records.len() == 2 { timing.second_voter } else { FIRST_WAIT };
         let has_lasted = self.records.get(&member.id).is_some_and(|record| match member.condition {
-            Condition::Fit => member.role != Role::Spare || record.has_waited(first_wait, now, timing),
+            Condition::Fit => member.role != Role::Spare || self.has_waited(record, now, timing),
             Condition::Pending | Condition::Lost => record.is_lost(now, timing),
         });
         if has_lasted { member.condition } else { Condition::Pending }
+    }
+
+    fn has_waited(&self, spare: &Record, now: Instant, timing: Timing) -> bool {
+        let first_wait = if self.records.len() == 2 { timing.second_voter } else { FIRST_WAIT };
+        // A spare that often fails is still better than a lost voter.
+        let is_needed = self.records.values().any(|record| record.votes && record.is_lost(now, timing));
+        let wait_max = if is_needed { timing.spare_returned } else { WAIT_MAX };
+
+        let wait = match spare.returns {
+            0 => first_wait,
+            returns => timing.spare_returned.saturating_mul(2_u32.saturating_pow(returns - 1)).min(wait_max),
+        };
+        spare.is_healthy && now - spare.since >= wait
     }
 }
 
@@ -111,14 +123,6 @@ impl Record {
     fn is_lost(&self, now: Instant, timing: Timing) -> bool {
         !self.is_healthy && now - self.since >= timing.voter_lost
     }
-
-    fn has_waited(&self, first_wait: Duration, now: Instant, timing: Timing) -> bool {
-        let wait = match self.returns {
-            0 => first_wait,
-            returns => timing.spare_returned.saturating_mul(2_u32.saturating_pow(returns - 1)).min(WAIT_MAX),
-        };
-        self.is_healthy && now - self.since >= wait
-    }
 }
 
 #[cfg(test)]
@@ -130,13 +134,14 @@ mod tests {
     /// A record that is updated once a second.
     struct Observed {
         record: Record,
+        others: HealthHistory,
         now: Instant,
     }
 
     impl Observed {
         fn new() -> Self {
             let now = Instant::now();
-            Self { record: Record::new(now), now }
+            Self { record: Record::new(now), others: HealthHistory::default(), now }
         }
 
         fn stay(&mut self, is_healthy: bool, seconds: u64) {
@@ -149,7 +154,7 @@ mod tests {
         /// The seconds of health until it may vote.
         fn wait(&mut self) -> u64 {
             let mut seconds = 0;
-            while !self.record.has_waited(FIRST_WAIT, self.now, Timing::default()) {
+            while !self.others.has_waited(&self.record, self.now, Timing::default()) {
                 self.stay(true, 1);
                 seconds += 1;
             }
@@ -181,6 +186,18 @@ mod tests {
         assert_eq!(wait_after(0, 20), 1, "a restart is no loss");
         assert_eq!([40; 8].map(|failure| wait_after(0, failure)), [60, 120, 240, 480, 960, 1920, 3600, 3600]);
         assert_eq!(wait_after(1, 40), 60);
+    }
+
+    #[test]
+    fn a_spare_waits_at_most_a_minute_while_a_voter_is_lost() {
+        let mut member = Observed::new();
+        for _ in 0..5 {
+            member.stay(true, 1);
+            member.stay(false, 40);
+        }
+
+        member.others.records.insert(1, Record { votes: true, ..Record::new(member.now) });
+        assert_eq!(member.wait(), 60);
     }
 
     #[test]
