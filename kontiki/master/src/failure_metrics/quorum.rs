@@ -2,6 +2,8 @@
 //!
 //! A master that is down leaves the Endpoints of the Service `kubernetes`, and so Prometheus' targets. Only the others can report it.
 
+use std::collections::BTreeMap;
+
 use apiserver::ApiServer;
 use prometheus_client::{
     encoding::EncodeMetric as _,
@@ -25,11 +27,32 @@ pub(super) fn register(api: &ApiServer, store: Store) {
             Some((vec![("master", name(it.member)?), ("peer", peer), ("symptom", it.symptom.name().to_owned())], 1))
         });
         encode_gauge(&mut encoder, IMPAIRED, impaired)?;
-        let reachable = members
-            .iter()
-            .map(|member| (vec![("master", name(member.id).unwrap_or_default())], store.reaches(member.id).into()));
+
+        let reachable = by_name(members.iter().filter_map(|it| Some((name(it.id)?, store.reaches(it.id)))));
+        let reachable = reachable.into_iter().map(|(name, responds)| (vec![("master", name)], responds.into()));
         encode_gauge(&mut encoder, REACHABLE, reachable)?;
+
         let metric = encoder.encode_descriptor(HAS_QUORUM.0, HAS_QUORUM.1, None, MetricType::Gauge)?;
         ConstGauge::new(i64::from(store.has_quorum())).encode(metric)
     });
+}
+
+/// A dead master and its replacement can have one name, and so share a series. That is 0 until the dead one is removed.
+fn by_name(members: impl IntoIterator<Item = (String, bool)>) -> BTreeMap<String, bool> {
+    let mut reachable = BTreeMap::new();
+    for (name, responds) in members {
+        *reachable.entry(name).or_insert(true) &= responds;
+    }
+    reachable
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn masters_of_one_name_share_a_series() {
+        let members = [("m1", true), ("m2", false), ("m2", true)].map(|(name, responds)| (name.to_owned(), responds));
+        assert_eq!(Vec::from_iter(by_name(members).into_values()), [true, false]);
+    }
 }
