@@ -56,6 +56,7 @@ pub(super) fn judge(store: &StoreReport, culprits: &[Culprit]) -> (bool, Vec<Fin
     let (voters, up) = (store.voters(), store.members.iter().filter(in_contact).count());
     let responding = store.members.iter().filter(|member| member.voter && member.role != Role::Silent).count();
     let needed = voters / 2 + 1;
+    let is_short = store.members.len() < 3;
     let are = if voters == 1 { "master is" } else { "masters are" };
     let state = format!("{up} of {voters} voting {are} up");
     let quorum = match up.checked_sub(needed) {
@@ -84,7 +85,7 @@ pub(super) fn judge(store: &StoreReport, culprits: &[Culprit]) -> (bool, Vec<Fin
         Some(0) => Finding::warning(
             "quorum",
             format!("{state}; one more failure stops the cluster"),
-            if up < voters { "bring the other masters back" } else { "add masters until there are three" },
+            if is_short { "add masters until there are three" } else { "bring the other masters back" },
         ),
         Some(margin) => Finding::ok("quorum", format!("{state}; {margin} more may fail")),
     };
@@ -92,7 +93,7 @@ pub(super) fn judge(store: &StoreReport, culprits: &[Culprit]) -> (bool, Vec<Fin
     let members = store.members.iter().filter(|member| up >= needed || member.role != Role::NoLeader);
     let has_alarm = |it: &MemberReport| it.role != Role::NoLeader && it.state.iter().any(|it| !it.alarms.is_empty());
     let members = members.filter(|member| has_alarm(member) || !is_sick(member, culprits));
-    let mut problems: Vec<Finding> = members.filter_map(member).collect();
+    let mut problems: Vec<Finding> = members.filter_map(|it| member(it, up >= needed)).collect();
     if !store.without_api_vip.is_empty() {
         let masters = store.without_api_vip.join(", ");
         let message = format!("the virtual address is down whenever one of these masters leads: {masters}");
@@ -108,10 +109,11 @@ pub(super) fn is_sick(member: &MemberReport, culprits: &[Culprit]) -> bool {
     culprits.iter().any(|it| it.involves(&member.name))
 }
 
-fn member(member: &MemberReport) -> Option<Finding> {
+fn member(member: &MemberReport, has_quorum: bool) -> Option<Finding> {
     let name = &member.name;
     if let Some(problem) = member.problem() {
         let fix = match &member.state {
+            None if !has_quorum => format!("start it ({START}) and open its ports"),
             None => format!(
                 "start it ({START}) and open its ports; if it is gone, add a new master, and run `etcdctl member remove {}`",
                 member.id
@@ -270,6 +272,13 @@ mod tests {
     }
 
     #[test]
+    fn a_removal_is_advised_only_while_there_is_a_quorum() {
+        let advises_removal = |up, down| format!("{:?}", judge(&store(up, down), &[]).1).contains("member remove");
+        assert!(advises_removal(2, 1));
+        assert!(!advises_removal(1, 1));
+    }
+
+    #[test]
     fn a_spare_is_a_fault_only_while_it_is_down() {
         let with_spare = |up, down, role| {
             let mut store = store(up, down);
@@ -282,6 +291,7 @@ mod tests {
         let dead = with_spare(3, 0, Role::Silent);
         dead[0].assert(Level::Ok, &["3 of 3", "1 more may fail"]);
         dead[1].assert(Level::Failed, &["spare master m4 does not respond", "member remove"]);
+        with_spare(2, 0, Role::Silent)[0].assert(Level::Warning, &["2 of 2", "bring the other masters back"]);
         with_spare(1, 2, Role::Silent)[0].assert(Level::Failed, &["the others that vote: m2, m3 ("]);
     }
 
