@@ -61,7 +61,7 @@ struct State {
     own: Limits,
     /// What this master's node has reserved, unless that is the whole budget.
     reserved: Option<u64>,
-    /// Those of the smallest master.
+    /// The limits of the smallest master.
     limits: Limits,
     usage: Usage,
     churn: Churn,

@@ -170,7 +170,7 @@ fn a_master_that_leaves_stops_by_itself_and_does_not_come_back() {
     assert!(!again.ended());
     assert!(again.log().contains("has left its cluster"), "{}", again.log());
 
-    // The leader of two can leave, too. What the last one was told once, and what was not done, does not keep it from starting.
+    // The leader of two can leave, too. A refused or interrupted `leave` does not keep the last master from starting.
     let voter = cluster.leader();
     let last = cluster.masters().into_iter().map(|(name, _)| name).find(|name| *name != leader && *name != voter);
     let last = last.expect("the last one");
