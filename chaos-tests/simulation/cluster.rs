@@ -107,6 +107,7 @@ struct State {
     held_up: u64,
     starved: BTreeSet<Place>,
     clocks: Clocks,
+    zones: BTreeMap<Place, char>,
     /// How often a fault came upon another.
     overlaps: u64,
     /// A member that could not start again: nothing of a run may end like this.
@@ -193,6 +194,18 @@ impl Cluster {
         }
     }
 
+    /// Puts the members, in their order, in the zones with these letters. Restarts keep them there.
+    pub(crate) fn set_zones(&self, zones: &str) {
+        for (member, zone) in self.places().into_iter().zip(zones.chars()) {
+            self.state.lock().zones.insert(member, zone);
+            self.member(member).inspect(|store| store.set_zone(&zone.to_string()));
+        }
+    }
+
+    pub(crate) fn in_zone(&self, zone: char) -> Vec<Place> {
+        self.state.lock().zones.iter().filter(|(_, own)| **own == zone).map(|(member, _)| *member).collect()
+    }
+
     /// A machine that is not part of the cluster yet.
     fn reserve(&self, member: Place) {
         let disk = Platter::new(self.rng.fork());
@@ -230,6 +243,8 @@ impl Cluster {
             injected_bug: self.settings.injected_bug,
         };
         let store = Store::start_in(config(member, self.settings.limits, start, introduced), env).await?;
+        let zone = self.state.lock().zones.get(&member).copied();
+        store.set_zone(&String::from_iter(zone));
         let generation = self.rng.bits();
         let end = alive.child_token();
         if let Some(tenant) = &self.settings.tenant {

@@ -1,5 +1,7 @@
 //! The voters follow the members' health: losses, returns, flapping and cold starts, with the default times.
 
+mod zones;
+
 use std::{collections::BTreeSet, time::Duration};
 
 use proto::etcdserverpb::PutRequest;
@@ -114,9 +116,14 @@ async fn is_restored(cluster: &Cluster, keys: &[String]) -> Result<(), String> {
     let places = cluster.places();
     let has_first_layout = |voters: &BTreeSet<Place>| voters.len() == store::voters_among(places.len());
     until_voters(cluster, RETURNED, has_first_layout).await?;
+    all_have(cluster, keys).await
+}
+
+/// Checks that all members serve, and have these keys and the same state.
+async fn all_have(cluster: &Cluster, keys: &[String]) -> Result<(), String> {
     serves(cluster, SOON).await?;
 
-    for store in places.iter().map(|place| member(cluster, *place)) {
+    for store in cluster.places().iter().map(|place| member(cluster, *place)) {
         if let Some(key) = keys.iter().find(|key| store.view().get(key.as_bytes()).is_none()) {
             return Err(format!("{key} is lost"));
         }

@@ -13,4 +13,5 @@ pub(crate) mod progress;
 pub(crate) mod proposals;
 pub(crate) mod read_index;
 pub(crate) mod replica;
+pub(crate) mod role_changes;
 mod transfer;

@@ -3,6 +3,7 @@
 pub(crate) mod alarms;
 mod disk_handover;
 pub(crate) mod disk_space;
+mod distance_handover;
 pub(crate) mod hash_check;
 mod health_history;
 pub(crate) mod leader_tasks;

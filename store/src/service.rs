@@ -51,6 +51,8 @@ pub const FSYNC_P99_MICROS: &str = "kontiki-fsync-p99-micros";
 pub const LOG_END: &str = "kontiki-log-end";
 /// The metadata of an answer to Status: [`Store::impairments`], as JSON.
 pub const IMPAIRMENTS: &str = "kontiki-impairments";
+/// The metadata of an answer to Status: [`Store::zones`], as JSON.
+pub const ZONES: &str = "kontiki-zones";
 /// The metadata of a snapshot stream: `true` when it holds every write acknowledged before, `false` when no quorum answered
 /// and it is only what this member has.
 pub const SNAPSHOT_UP_TO_DATE: &str = "kontiki-snapshot-up-to-date";

@@ -283,13 +283,12 @@ fn random_between(random: &Random, from: Duration, to: Duration) -> Duration {
 /// This member's place among the voters that could follow the last leader, and how many voters there are; `None` when it
 /// leads itself, has no vote, or is about to stop.
 fn standing(replica: &Replica) -> Option<(u32, usize)> {
-    let metrics = replica.raft.server_metrics();
-    let server = metrics.borrow_watched();
-    if server.state == ServerState::Leader || replica.election.is_retired() {
+    let state = replica.raft.server_metrics().borrow_watched().state;
+    if state == ServerState::Leader || replica.election.is_retired() {
         return None;
     }
     let last = replica.election.heard.lock().leader.map(|leader| leader.leader_id.voted_for);
-    let voters: Vec<u64> = server.membership_config.voter_ids().collect();
+    let voters = replica.voters_by_handicap();
     let place = voters.iter().filter(|voter| Some(**voter) != last).position(|voter| *voter == replica.id());
     // The last leader itself, after a restart, goes last.
     let place = place.or_else(|| voters.contains(&replica.id()).then_some(voters.len()))?;

@@ -5,6 +5,7 @@
 //! [`takeover`]. Only liveness depends on any of this.
 
 pub(super) mod link;
+mod placement;
 pub(crate) mod takeover;
 pub(crate) mod verdict;
 
@@ -44,6 +45,8 @@ struct State {
     links: BTreeMap<u64, Link>,
     own: Report,
     impairments: Vec<Impairment>,
+    /// The voters that are far from a quorum.
+    far: BTreeSet<u64>,
     overslept: Recent,
     /// When the last read began that succeeded.
     read: Option<Instant>,
@@ -124,7 +127,10 @@ impl Replica {
     pub(super) fn judge_health(&self) {
         let (voters, time) = (self.raft.voter_ids().collect(), self.health.time());
         let (has_quorum, symptom) = (*self.peers.quorum.subscribe().borrow(), self.own_symptom());
+        let quorum_round_trip = self.peers.latency.quorum_round_trip(&voters);
         let state = &mut *self.health.state.lock();
+        state.own.quorum_round_trip = quorum_round_trip;
+        state.far = state.far_voters(self.id(), &voters);
         state.quorum_since = has_quorum.then(|| state.quorum_since.unwrap_or_else(Instant::now));
         // Nobody can read without a quorum, or in its first moment.
         let could_read = state.quorum_since.is_some_and(|since| since.elapsed() > READ_MAX);

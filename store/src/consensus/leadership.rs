@@ -1,11 +1,17 @@
 //! Tracks the current term and leader.
 
-use std::sync::{Arc, atomic::Ordering};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use openraft::{ServerState, rt::watch::WatchReceiver as _};
 use tokio::sync::watch;
 
-use super::replica::Replica;
+use super::{replica::Replica, role_changes::Transition};
+
+/// An election so soon after an offer of leadership is its result.
+const AFTER_TRANSFER: Duration = Duration::from_secs(2);
 
 /// Who leads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -25,6 +31,7 @@ pub(crate) async fn follow(replica: Arc<Replica>, leadership: watch::Sender<Lead
     // On a follower these change with every append, so no other task of the store waits for them for long.
     let mut metrics = raft.server_metrics();
     let mut membership = None;
+    let mut previous_leader = None;
     loop {
         let now = {
             let server = metrics.borrow_watched();
@@ -40,7 +47,11 @@ pub(crate) async fn follow(replica: Arc<Replica>, leadership: watch::Sender<Lead
         };
         if now.acting && !leadership.borrow().acting {
             tracing::info!(term = now.term, "leads");
+            if let Some(previous) = previous_leader.take() {
+                replica.report_role_change(replica.id(), Transition::Elected, cause_of_election(&replica, previous));
+            }
         }
+        previous_leader = now.leader.filter(|leader| *leader != replica.id()).or(previous_leader);
         if now.leader.is_some() && now.leader != leadership.borrow().leader {
             leader_changes.fetch_add(1, Ordering::Relaxed);
         }
@@ -58,4 +69,14 @@ pub(crate) async fn follow(replica: Arc<Replica>, leadership: watch::Sender<Lead
     let error = raft.metrics().borrow_watched().running_state.clone().err();
     tracing::error!(error = error.map(tracing::field::display), "this member has stopped participating");
     replica.shutdown.cancel();
+}
+
+fn cause_of_election(replica: &Replica, previous_leader: u64) -> &'static str {
+    if replica.election.since_transfer().is_some_and(|since| since < replica.peers.latency.at_least(AFTER_TRANSFER)) {
+        "the previous leader handed over"
+    } else if replica.health.is_fit(previous_leader) {
+        "the previous leader fell silent"
+    } else {
+        "the previous leader or one of its links is impaired"
+    }
 }

@@ -18,7 +18,11 @@ use proto::raftpb::{
     Command, CommandResponse, ForwardRequest, ForwardResponse, ForwardedAnswer, ForwardedCommand, ReadIndexResponse,
     command, command_response, raft_client::RaftClient,
 };
-use tokio::{runtime::Handle, sync::watch, time::Instant};
+use tokio::{
+    runtime::Handle,
+    sync::{broadcast, watch},
+    time::Instant,
+};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::Status;
 
@@ -33,6 +37,7 @@ use crate::{
         leadership::Leadership,
         proposals::{Proposal, Proposals},
         read_index::{Confirmations, ReadIndexQueue, Witness},
+        role_changes::RoleChange,
     },
     env::{Env, InjectedBug, PeerChannel, Traffic},
     error::Error,
@@ -73,6 +78,7 @@ pub(crate) struct Replica {
     pub(crate) proposals: Proposals,
     /// How often another member, or the same one again, was seen to lead.
     pub(crate) leader_changes: Arc<AtomicU64>,
+    pub(crate) role_changes: broadcast::Sender<RoleChange>,
     pub(crate) batcher: Batcher,
     pub(crate) forwarder: Forwarder,
     pub(crate) reads: ReadIndexQueue,

@@ -1,6 +1,6 @@
 //! Leadership transfer.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
 
 use openraft::rt::watch::WatchReceiver as _;
 use tokio::time::Instant;
@@ -50,7 +50,7 @@ impl Replica {
         Ok(())
     }
 
-    /// The voter, other than this member, that has most of the log. An impaired one comes last.
+    /// The voter, other than this member, that has most of the log. Impaired and far ones come last.
     pub(crate) fn best_successor(&self) -> Option<u64> {
         self.best_successor_but(&BTreeSet::new())
     }
@@ -62,6 +62,8 @@ impl Replica {
         let metrics = self.raft.data_metrics();
         let data = metrics.borrow_watched();
         let candidates = data.replication.iter().flatten().filter(|(id, _)| voters.contains(id));
-        candidates.max_by_key(|(id, at)| (self.health.is_fit(**id), at.map(|at| at.index))).map(|(id, _)| *id)
+        candidates
+            .max_by_key(|(id, at)| (Reverse(self.health.handicap(**id)), at.map(|at| at.index)))
+            .map(|(id, _)| *id)
     }
 }

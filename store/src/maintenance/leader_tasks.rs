@@ -1,4 +1,4 @@
-//! The leader's periodic tasks: lease expiry, changes of the voters, leaving a bad disk.
+//! The leader's periodic tasks: lease expiry, changes of the voters, leaving a bad disk or a distant machine.
 //!
 //! The other members only keep the long times, so that these do not start again when one of them is elected.
 
@@ -16,7 +16,10 @@ use crate::{
     consensus::proposals::Proposal,
     env::InjectedBug,
     error::Error,
-    maintenance::{alarms::StateChecks, disk_handover::DiskHandover, health_history::HealthHistory},
+    maintenance::{
+        alarms::StateChecks, disk_handover::DiskHandover, distance_handover::DistanceHandover,
+        health_history::HealthHistory,
+    },
     membership::Cluster,
     state_machine::lease::{FixedLeases, LeaseClock},
 };
@@ -42,7 +45,8 @@ pub(crate) async fn run(cluster: Weak<Cluster>) {
     let mut checks = StateChecks::default();
     let mut history = HealthHistory::default();
     let mut fixed = FixedLeases::default();
-    let mut handover = DiskHandover::default();
+    let mut disk = DiskHandover::default();
+    let mut distance = DistanceHandover::default();
     loop {
         ticks.tick().await;
         let Some(cluster) = cluster.upgrade() else { return };
@@ -73,7 +77,8 @@ pub(crate) async fn run(cluster: Weak<Cluster>) {
         finish_change(&cluster, &mut changing_since).await;
         retire_previous_selves(&cluster).await;
         cluster.adjust_voters(|member| history.condition(member, cluster.replica.config.timing)).await;
-        handover.look(&cluster).await;
+        disk.look(&cluster).await;
+        distance.look(&cluster, leadership.term).await;
     }
 }
 

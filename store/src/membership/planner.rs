@@ -1,4 +1,4 @@
-//! Chooses the voters: a pure function of the members' roles and health (docs/decisions/0176).
+//! Chooses the voters: a pure function of the members' roles, health and zones (docs/decisions/0176).
 //!
 //! It decides how many members vote, and then which. It removes no member, and knows no clock.
 
@@ -39,6 +39,8 @@ pub(crate) struct Candidate {
     pub(crate) id: u64,
     pub(crate) role: Role,
     pub(crate) condition: Condition,
+    /// Members that may fail together have the same number.
+    pub(crate) zone: u64,
     /// It is about to be removed.
     pub(crate) is_leaving: bool,
 }
@@ -66,6 +68,7 @@ pub(crate) enum Reason {
     Surplus,
     Replacement,
     Growth,
+    Zones,
 }
 
 impl Reason {
@@ -76,6 +79,7 @@ impl Reason {
             Self::Surplus => "there are enough voters without it",
             Self::Replacement => "it takes the place of another voter",
             Self::Growth => "enough members are healthy for more voters",
+            Self::Zones => "any one zone may then fail",
         }
     }
 }
@@ -104,16 +108,25 @@ pub(crate) fn plan(members: &[Candidate]) -> Option<Plan> {
 
     let mut ranked: Vec<&Candidate> = members.iter().filter(|member| member.may_vote()).collect();
     ranked.sort_by_key(|member| (member.is_lost(), member.role, member.condition));
-    let voters: BTreeSet<u64> = ranked.iter().take(voter_count(members)).map(|member| member.id).collect();
+    let count = voter_count(members);
+    let by_rank: BTreeSet<u64> = ranked.iter().take(count).map(|member| member.id).collect();
+
+    // Three voters that survive the loss of any zone are better than five that do not.
+    let spread = across_zones(&ranked, count).or_else(|| across_zones(&ranked, count.min(FEW_VOTERS)));
+    let is_for_zones = spread.as_ref().is_some_and(|spread| *spread != by_rank);
+    let voters = spread.unwrap_or(by_rank);
 
     // Joint consensus commits nothing without a majority of both.
     if voters == before || !has_fit_majority(members, &before) || !has_fit_majority(members, &voters) {
         return None;
     }
+    if trades_fit_for_pending(members, &voters) {
+        return None;
+    }
 
     let grows = voters.len() > before.len();
     let changed = members.iter().filter(|member| member.votes() != voters.contains(&member.id));
-    let reasons = changed.map(|member| (member.id, reason(member, grows))).collect();
+    let reasons = changed.map(|member| (member.id, reason(member, grows, is_for_zones))).collect();
     Some(Plan { voters, reasons })
 }
 
@@ -137,17 +150,40 @@ fn voter_count(members: &[Candidate]) -> usize {
     voters_among(available).max(eligible.min(FEW_VOTERS))
 }
 
+/// The best so many voters that keep a majority without any one zone, if there are such.
+fn across_zones(ranked: &[&Candidate], count: usize) -> Option<BTreeSet<u64>> {
+    let (lost, available): (Vec<&Candidate>, Vec<&Candidate>) = ranked.iter().partition(|member| member.is_lost());
+    let needed = available.len().min(count);
+    let per_zone_max = needed.checked_sub(count / 2 + 1)?;
+
+    let mut chosen: Vec<&Candidate> = Vec::new();
+    for member in available {
+        if chosen.iter().filter(|other| other.zone == member.zone).count() < per_zone_max {
+            chosen.push(member);
+        }
+    }
+    (chosen.len() >= needed).then(|| chosen.into_iter().chain(lost).take(count).map(|member| member.id).collect())
+}
+
+/// Whether a healthy voter would lose its vote while one that may be down keeps it.
+fn trades_fit_for_pending(members: &[Candidate], voters: &BTreeSet<u64>) -> bool {
+    let staying = || members.iter().filter(|member| member.votes() && !member.is_leaving);
+    let demotes_fit = staying().any(|member| member.condition == Condition::Fit && !voters.contains(&member.id));
+    demotes_fit && staying().any(|member| member.condition == Condition::Pending && voters.contains(&member.id))
+}
+
 fn has_fit_majority(members: &[Candidate], voters: &BTreeSet<u64>) -> bool {
     let fit = members.iter().filter(|member| voters.contains(&member.id) && member.condition == Condition::Fit);
     fit.count() > voters.len() / 2
 }
 
-fn reason(member: &Candidate, grows: bool) -> Reason {
+fn reason(member: &Candidate, grows: bool, is_for_zones: bool) -> Reason {
     match member.role {
         Role::Spare if grows => Reason::Growth,
-        Role::Spare => Reason::Replacement,
         _ if member.is_leaving => Reason::Leaving,
         _ if member.is_lost() => Reason::Lost,
+        _ if is_for_zones => Reason::Zones,
+        Role::Spare => Reason::Replacement,
         _ => Reason::Surplus,
     }
 }

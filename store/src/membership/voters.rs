@@ -6,7 +6,11 @@ use super::{
     Cluster, Failure, found_within,
     planner::{self, Candidate, Condition, Plan, Role},
 };
-use crate::{consensus::progress::ALIVE, error::Error, raft::type_config::LogId};
+use crate::{
+    consensus::{progress::ALIVE, role_changes::Transition},
+    error::Error,
+    raft::type_config::LogId,
+};
 
 /// A plan, which is void once the membership that it was made for has changed.
 pub(super) struct Change {
@@ -19,6 +23,7 @@ impl Cluster {
     fn candidates(&self) -> Vec<Candidate> {
         let replica = &self.replica;
         let in_sync = replica.in_sync();
+        let zones = replica.zones();
         let candidate = |id: u64| {
             let role = match replica.is_voter(id) {
                 true if id == replica.id() => Role::Leader,
@@ -27,7 +32,10 @@ impl Cluster {
             };
             let is_fit = replica.is_healthy(id) && (role != Role::Spare || in_sync.contains(&id));
             let condition = if is_fit { Condition::Fit } else { Condition::Lost };
-            Candidate { id, role, condition, is_leaving: false }
+            // A zone has the number of its first member. A member without one fails alone.
+            let first_in_zone = zones.iter().find(|(_, zone)| zones.get(&id) == Some(zone));
+            let zone = first_in_zone.map_or(id, |(first, _)| *first);
+            Candidate { id, role, condition, zone, is_leaving: false }
         };
         replica.nodes().into_keys().map(candidate).collect()
     }
@@ -53,18 +61,11 @@ impl Cluster {
     }
 
     pub(super) async fn change_voters(&self, Change { plan, version }: Change) -> Result<(), Failure> {
-        let nodes = self.replica.nodes();
         self.change_if(version, ChangeMembers::ReplaceAllVoters(plan.voters.clone())).await?;
 
         for (id, reason) in plan.reasons {
-            let role = if plan.voters.contains(&id) { "voter" } else { "spare" };
-            tracing::info!(
-                name = nodes.get(&id).map(|info| info.name.as_str()),
-                member = format!("{id:016x}"),
-                reason = reason.text(),
-                voters = plan.voters.len(),
-                "a member became a {role}"
-            );
+            let transition = if plan.voters.contains(&id) { Transition::Promoted } else { Transition::Demoted };
+            self.replica.report_role_change(id, transition, reason.text());
         }
         Ok(())
     }

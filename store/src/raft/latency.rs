@@ -122,6 +122,15 @@ impl Latency {
         self.state.lock().peers.get(&id)?.round_trip()
     }
 
+    /// The shortest recent round trip in which this voter reaches a majority of `voters`. Load seldom lengthens the shortest.
+    pub(crate) fn quorum_round_trip(&self, voters: &BTreeSet<u64>) -> Option<Duration> {
+        let state = self.state.lock();
+        let peers = voters.iter().filter_map(|id| state.peers.get(id)).filter(|peer| peer.heard.elapsed() < STALE);
+        let mut round_trips: Vec<Duration> = peers.filter_map(|peer| peer.round_trips.iter().min().copied()).collect();
+        round_trips.sort_unstable();
+        round_trips.get((voters.len() / 2).checked_sub(1)?).copied()
+    }
+
     /// The typical flush of the other member whose disk is fastest, among those that have responded lately.
     pub(crate) fn fastest_flush(&self) -> Option<Duration> {
         self.state.lock().peers.values().filter(|peer| peer.round_trip().is_some()).map(|peer| peer.flush).min()

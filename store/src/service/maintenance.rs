@@ -73,6 +73,7 @@ impl Maintenance for Service {
         let (term, index) = self.store.inner.replica.wal.last().map_or((0, 0), |last| (last.term, last.index));
         super::tell(&mut response, LOG_END, &format!("{term}/{index}"));
         super::tell(&mut response, super::IMPAIRMENTS, &serde_json::json!(self.store.impairments()));
+        super::tell(&mut response, super::ZONES, &serde_json::json!(self.store.zones()));
         Ok(response)
     }
 

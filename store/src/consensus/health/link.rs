@@ -77,7 +77,8 @@ impl Link {
     }
 
     /// The control connection has brought a report.
-    pub(crate) fn reported(&mut self, report: Report, round_trip: Duration) {
+    pub(crate) fn reported(&mut self, mut report: Report, round_trip: Duration) {
+        report.zone = report.zone.or_else(|| self.zone().map(str::to_owned));
         let (delay, now) = (self.responded(Traffic::Control), Instant::now());
         let Some(contact) = self.contact.as_mut().filter(|contact| contact.report.run == report.run) else {
             // The time that a member was down says nothing about its link.
@@ -117,6 +118,11 @@ impl Link {
 
     pub(super) fn report(&self) -> Option<&Report> {
         Some(&self.heard_within(WINDOW)?.report)
+    }
+
+    /// The zone that the member last reported, however long ago.
+    pub(super) fn zone(&self) -> Option<&str> {
+        self.contact.as_ref()?.report.zone.as_deref()
     }
 
     /// What the member's clock shows now, in Unix seconds.
@@ -190,6 +196,16 @@ mod tests {
             assert_eq!(link.symptom(usual), expected, "{what}");
             probe(&mut link, 2, &[900]).await;
             assert_eq!(link.symptom(usual), None, "{what}, and then a restart");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_member_keeps_its_zone_until_it_names_another() {
+        let mut link = Link::default();
+        for (run, zone, expected) in [(1, Some("a"), "a"), (2, None, "a"), (2, Some(""), "")] {
+            link.reported(Report { run, zone: zone.map(str::to_owned), ..Report::default() }, LATE);
+            sleep(MOVED).await;
+            assert_eq!(link.zone(), Some(expected));
         }
     }
 

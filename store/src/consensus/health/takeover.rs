@@ -77,7 +77,7 @@ impl Takeover {
             // This member's own link to the other end may be no better.
             return false;
         }
-        let mut fit = (0..).zip(replica.raft.voter_ids().filter(|id| health.is_fit(*id)));
+        let mut fit = (0..).zip(replica.voters_by_handicap().into_iter().filter(|id| health.is_fit(*id)));
         let Some((rank, _)) = fit.find(|(_, id)| *id == replica.id()) else { return false };
         let wait = if verdict.is_some() { Duration::ZERO } else { LINK_WAIT };
         let is_able = !replica.election.is_retired() && !replica.lags_on_its_disk();

@@ -1,6 +1,9 @@
 //! Turns the members' reports into a list of impairments.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -73,6 +76,10 @@ pub(crate) struct Report {
     pub(super) is_starved: bool,
     /// The leader that it has lately tried to replace.
     pub(super) deposed: Option<u64>,
+    /// Its zone, which is empty if it has none. For a moment after its start, it does not know.
+    pub(super) zone: Option<String>,
+    /// How long a round trip to the nearest quorum takes.
+    pub(super) quorum_round_trip: Option<Duration>,
 }
 
 /// The members that a majority complains of, then the links whose two ends complain, then the members that complain of themselves.
