@@ -1,6 +1,6 @@
 //! A client for the masters' etcd port, used by the store's maintenance commands.
 
-use std::{path::Path, time::Duration};
+use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result};
 use futures_util::future::{join_all, try_join};
@@ -25,8 +25,17 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// A change of the membership may need another leader first.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A master's status, its version, the 99th percentile of its fsync latency in microseconds, and whom it finds impaired.
-pub(crate) type Reply = (StatusResponse, String, Option<f64>, Vec<Impairment>);
+/// A master's status, with what Kontiki adds to it.
+#[derive(Default)]
+pub(crate) struct Reply {
+    pub(crate) status: StatusResponse,
+    pub(crate) version: String,
+    pub(crate) fsync_p99_micros: Option<f64>,
+    /// Whom it finds impaired.
+    pub(crate) impairments: Vec<Impairment>,
+    /// The members' zones, as far as it knows them.
+    pub(crate) zones: BTreeMap<u64, String>,
+}
 
 /// What a client of the etcd port shows and trusts.
 #[derive(Clone)]
@@ -113,12 +122,13 @@ impl Access {
     pub(crate) async fn status_in_full(&self, url: &str) -> Result<Reply> {
         let response = MaintenanceClient::new(self.channel(url)?).status(StatusRequest {}).await?;
         let said = |name| response.metadata().get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
-        let (version, flush) = (said(store::VERSION), said(store::FSYNC_P99_MICROS));
-        let flush = flush.and_then(|micros| micros.parse().ok());
+        let version = said(store::VERSION).unwrap_or_else(|| "-".to_owned());
+        let fsync_p99_micros = said(store::FSYNC_P99_MICROS).and_then(|micros| micros.parse().ok());
+        let zones = said(store::ZONES).map_or(Ok(BTreeMap::new()), |it| serde_json::from_str(&it))?;
         let impaired: Vec<Value> = said(store::IMPAIRMENTS).map_or(Ok(Vec::new()), |it| serde_json::from_str(&it))?;
         // A later release may know more symptoms.
-        let impaired = impaired.into_iter().filter_map(|it| serde_json::from_value(it).ok()).collect();
-        Ok((response.into_inner(), version.unwrap_or_else(|| "-".to_owned()), flush, impaired))
+        let impairments = impaired.into_iter().filter_map(|it| serde_json::from_value(it).ok()).collect();
+        Ok(Reply { status: response.into_inner(), version, fsync_p99_micros, impairments, zones })
     }
 
     /// The last entry of a master's log, committed or not.

@@ -2,6 +2,8 @@
 
 /// The state of all members of the store, as a `GroupReport`.
 pub const STATUS_PATH: &str = "/kontiki/v1/store/status";
+/// `POST` to `ID/remove`, `ID/promote` or `ID/lead` below this changes a member's role.
+pub const MEMBERS_PATH: &str = "/kontiki/v1/store/members";
 /// A snapshot; the header `store::SNAPSHOT_UP_TO_DATE` says whether a quorum confirmed it.
 pub const SNAPSHOT_PATH: &str = "/kontiki/v1/store/snapshot";
 /// `POST` makes a backup, and returns the encrypted file.

@@ -57,6 +57,8 @@ pub struct MemberReport {
     pub address: String,
     /// False for a learner.
     pub voter: bool,
+    /// Its zone, if it has one that a responding master knows.
+    pub zone: Option<String>,
     /// Its role in the Raft group.
     pub role: Role,
     /// Its Kontiki version, if it reported one.
@@ -119,21 +121,21 @@ impl Role {
 
 impl MemberReport {
     fn new(member: &Member, reply: Option<&Reply>, newest: u64) -> Self {
-        let role = match reply.map(|(status, ..)| status) {
+        let role = match reply.map(|reply| &reply.status) {
             None => Role::Silent,
             Some(status) if status.leader == member.id => Role::Leader,
             Some(status) if status.leader == 0 => Role::NoLeader,
             Some(status) if status.is_learner => Role::Learner,
             Some(_) => Role::Follower,
         };
-        let state = reply.map(|(status, _, fsync, _)| MemberState {
+        let state = reply.map(|Reply { status, fsync_p99_micros, .. }| MemberState {
             term: status.raft_term,
             index: status.raft_index,
             applied: status.raft_applied_index,
             lag: newest.saturating_sub(status.raft_applied_index),
             size_bytes: status.db_size_in_use,
             disk_bytes: status.db_size,
-            fsync_p99_micros: *fsync,
+            fsync_p99_micros: *fsync_p99_micros,
             alarms: status.errors.clone(),
         });
         Self {
@@ -141,10 +143,16 @@ impl MemberReport {
             name: member.name.clone(),
             address: member.client_urls.first().map_or_default(|url| host(url)),
             voter: !member.is_learner,
+            zone: reply.and_then(|reply| reply.zones.get(&member.id).cloned()),
             role,
-            version: reply.map(|(_, version, ..)| version.clone()),
+            version: reply.map(|reply| reply.version.clone()),
             state,
         }
+    }
+
+    /// Whether it votes, and has a leader.
+    pub fn is_in_quorum(&self) -> bool {
+        self.voter && matches!(self.role, Role::Leader | Role::Follower)
     }
 
     /// Why the cluster cannot count on this member now.
@@ -182,8 +190,9 @@ impl StoreReport {
             tokio::try_join!(access.status_in_full(url), access.members(url, false)).map(|both| (url, both))
         }))
         .await;
-        let most_recent = asked.iter().flatten().max_by_key(|(_, ((it, ..), _))| (it.raft_term, it.raft_applied_index));
-        let Some((url, ((recent, ..), members))) = most_recent else {
+        let position = |reply: &Reply| (reply.status.raft_term, reply.status.raft_applied_index);
+        let most_recent = asked.iter().flatten().max_by_key(|(_, (reply, _))| position(reply));
+        let Some((url, (recent, members))) = most_recent else {
             let failures = target.masters.iter().zip(&asked).filter_map(|((name, url), result)| {
                 Some(format!("{name} ({url}): {}", result.as_ref().err()?.root_cause()))
             });
@@ -199,14 +208,14 @@ impl StoreReport {
             tokio::join!(join_all(others), virtual_addresses(target, url), rows(target, url, backup_record::ROWS));
         let replies: Vec<&Reply> =
             asked.iter().flatten().map(|(_, (reply, _))| reply).chain(others.iter().flatten()).collect();
-        let newest = replies.iter().map(|(status, ..)| status.raft_index).max().unwrap_or(0);
+        let newest = replies.iter().map(|reply| reply.status.raft_index).max().unwrap_or(0);
         let reply_of = |member: &Member| {
-            replies.iter().copied().find(|(status, ..)| status.header.is_some_and(|it| it.member_id == member.id))
+            replies.iter().copied().find(|reply| reply.status.header.is_some_and(|it| it.member_id == member.id))
         };
 
         // Only a master with a leader is sure to know the current voters.
         let mut members = members.clone();
-        if recent.leader == 0 {
+        if recent.status.leader == 0 {
             let responding = members.iter().filter(|member| reply_of(member).is_some());
             let urls = Vec::from_iter(responding.filter_map(|member| member.client_urls.first()));
             if let Some((_, current)) = access.newest_members(&urls).await {
@@ -214,14 +223,21 @@ impl StoreReport {
             }
         }
 
-        let describe = |member: &Member| MemberReport::new(member, reply_of(member), newest);
+        let describe = |member: &Member| {
+            let mut report = MemberReport::new(member, reply_of(member), newest);
+            if report.role == Role::Silent {
+                report.zone = replies.iter().find_map(|reply| reply.zones.get(&member.id).cloned());
+            }
+            report
+        };
         let mut report = Self { members: members.iter().map(describe).collect(), ..Self::default() };
         report.members.sort_by(|a, b| a.name.cmp(&b.name));
         report.warnings.extend(authority_ends(&access.authority, apimachinery::clock::now()));
         report.note_virtual_addresses(&addresses.unwrap_or_default());
         report.note_backups(&backups.unwrap_or_default());
-        let told =
-            replies.iter().flat_map(|(status, .., all)| all.iter().map(|it| Some((status.header?.member_id, *it))));
+        let told = replies
+            .iter()
+            .flat_map(|reply| reply.impairments.iter().map(|it| Some((reply.status.header?.member_id, *it))));
         Ok((report, told.flatten().collect()))
     }
 
@@ -284,7 +300,7 @@ mod tests {
 
     fn member(id: u64, status: Option<StatusResponse>) -> MemberReport {
         let member = Member { id, name: format!("m{id}"), ..Member::default() };
-        MemberReport::new(&member, status.map(|status| (status, "0.1.0".to_owned(), None, Vec::new())).as_ref(), 5000)
+        MemberReport::new(&member, status.map(|status| Reply { status, ..Reply::default() }).as_ref(), 5000)
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! What the loss of each machine would stop, for `kontiki doctor` and the dashboard. Only this file does I/O.
+//! What the loss of each machine or zone would stop, for `kontiki doctor` and the dashboard. Only this file does I/O.
 
 mod analysis;
 mod cluster;

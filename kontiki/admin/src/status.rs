@@ -9,10 +9,12 @@ use kontiki_access::{
     backup_report::BackupReport,
     connection::{Connection, TargetArgs, is_denied},
     culprits::GroupReport,
+    master_events::RoleChange,
     objects,
     output::Output,
     store_report::{self, MOVED_OR_LOST, MemberReport, Role, StoreReport},
     target::Target,
+    tolerance::Tolerance,
 };
 use kontiki_host::{flags::long_duration, release, text::align};
 use kontiki_upgrade::summary::Verdict;
@@ -57,6 +59,9 @@ pub struct StatusArgs {
 struct Status {
     masters: Vec<MasterRow>,
     restart: Restart,
+    /// Which zones may fail, if the masters have any.
+    zones: Option<String>,
+    last_role_change: Option<RoleChange>,
     api_vip: Option<IpAddr>,
     backup: Option<BackupReport>,
     memory: Option<apiserver::MemoryReport>,
@@ -117,9 +122,10 @@ pub async fn show(args: &StatusArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
         },
     };
     let (access, mut workload) = (connection.api()?, Workload::default());
-    let (survey, rehearsal, mut outcome) = tokio::join!(
+    let (survey, rehearsal, last_role_change, mut outcome) = tokio::join!(
         Survey::of(&connection, &store, args.problems.map(|find| find(access)), TIMEOUTS),
         last_rehearsal(&connection, &report),
+        last_role_change(&connection, &report),
         read_workload(&connection, &report, &mut workload)
     );
     let survey = survey?;
@@ -135,6 +141,8 @@ pub async fn show(args: &StatusArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     let mut status = Status {
         masters: report.members.iter().map(row).collect(),
         restart: Restart::of(&group, VERSION).unless_crashing(crashing),
+        zones: Tolerance::about_zones(&report.members),
+        last_role_change,
         api_vip: report.api_vip,
         backup: report.backup.clone(),
         memory: survey.memory,
@@ -166,6 +174,11 @@ pub async fn show(args: &StatusArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
 async fn last_rehearsal(connection: &Connection, report: &StoreReport) -> Option<String> {
     report.members.iter().find(|member| member.role == Role::Leader)?;
     timeout(REHEARSAL_TIMEOUT, rehearse::last_success(connection)).await.ok()?.ok()
+}
+
+async fn last_role_change(connection: &Connection, report: &StoreReport) -> Option<RoleChange> {
+    report.members.iter().find(|member| member.role == Role::Leader)?;
+    RoleChange::recent(connection).await.ok()?.pop()
 }
 
 /// The first report in which every member is healthy, or the last one within the time.
@@ -267,6 +280,8 @@ fn master_table(status: &Status) -> String {
         rows.push(row);
     }
     let mut lines = vec![format!("Restart: {}", status.restart.message)];
+    lines.extend(status.zones.iter().map(|zones| format!("Zones: {zones}")));
+    lines.extend(status.last_role_change.iter().map(|change| format!("Last change of role: {}", change.line())));
     lines.extend(status.upgrade.iter().map(|state| format!("Upgrade: {state}")));
     lines.extend(status.api_vip.map(|address| format!("Virtual address: {address}")));
     if let Some(backup) = &status.backup {

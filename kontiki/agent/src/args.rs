@@ -1,16 +1,17 @@
 //! The flags of `kontiki agent`.
 
 use std::{
+    collections::BTreeMap,
     net::{IpAddr, SocketAddr},
     path::PathBuf,
 };
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::Args;
 use client::built_in::Disabled;
 use kontiki_host::{
     clock_offset,
-    flags::{self, API_PORT, with_port},
+    flags::{self, API_PORT, ZONE_LABEL, with_port},
 };
 
 mod values;
@@ -52,6 +53,9 @@ pub struct AgentArgs {
     /// The address that leads to this node from outside, shown as its ExternalIP [default: that of a master on this machine]
     #[arg(long, value_name = "ADDRESS", value_parser = flags::external_address)]
     pub node_external_address: Option<IpAddr>,
+    /// The machines that may fail together with this one, such as a room; sets the label topology.kubernetes.io/zone
+    #[arg(long, value_name = "NAME", value_parser = flags::zone)]
+    pub zone: Option<String>,
     /// A label of the Node, set at every start; repeatable
     #[arg(long = "node-label", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = values::label)]
     pub node_labels: Vec<(String, String)>,
@@ -93,6 +97,16 @@ impl AgentArgs {
     /// The built-in components that are turned off, by any flag.
     pub fn disabled(&self) -> Disabled {
         self.k3s.with(&self.disable)
+    }
+
+    /// The labels that the flags give the Node. Fails if they contradict each other.
+    pub fn labels(&self) -> Result<BTreeMap<String, String>> {
+        let mut labels = BTreeMap::from_iter(self.node_labels.iter().cloned());
+        if let Some(zone) = &self.zone {
+            let label = labels.entry(ZONE_LABEL.to_owned()).or_insert_with(|| zone.clone());
+            ensure!(label == zone, "--zone {zone} contradicts --node-label {ZONE_LABEL}={label}: remove one of them");
+        }
+        Ok(labels)
     }
 
     /// For what outlives a reboot.

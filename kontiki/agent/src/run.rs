@@ -70,7 +70,7 @@ async fn serve(args: AgentArgs, restart: &Restart) -> Result<()> {
     let (serving, verifier) = (certificates.server()?, certificates.verifier()?);
     let client_ca = certificates.trust.authorities.clone().into_bytes();
     let mut config =
-        config(&args, &node, link.client(), node_agent::ServerTls { certificate: serving.clone(), client_ca });
+        config(&args, &node, link.client(), node_agent::ServerTls { certificate: serving.clone(), client_ca })?;
     let mut renewal = JoinSet::new();
     let options = &mut config.options;
     options.disabled = args.disabled();
@@ -140,12 +140,17 @@ pub async fn clean_up(args: &AgentArgs, node: &Node) -> Result<()> {
     stopped.cancel();
     let masters = Masters::start(node.master_addresses()?, client::tls::client_config(&client_ca, None)?, stopped);
     let client = client::kube_client::over_balancer(Balancer::new(masters), "kontiki-agent");
-    let config = config(args, node, client, node_agent::ServerTls { certificate, client_ca });
+    let config = config(args, node, client, node_agent::ServerTls { certificate, client_ca })?;
     node_agent::clean_up(&config).await.context("cannot remove this node's pods and network")
 }
 
-fn config(args: &AgentArgs, node: &Node, client: kube::Client, tls: node_agent::ServerTls) -> node_agent::Config {
-    node_agent::Config {
+fn config(
+    args: &AgentArgs,
+    node: &Node,
+    client: kube::Client,
+    tls: node_agent::ServerTls,
+) -> Result<node_agent::Config> {
+    Ok(node_agent::Config {
         node_name: node.name.clone(),
         node_ip: node.address,
         listen: (node.address, KUBELET_PORT).into(),
@@ -157,10 +162,10 @@ fn config(args: &AgentArgs, node: &Node, client: kube::Client, tls: node_agent::
         client,
         tls,
         cluster_domain: node.cluster_domain.clone(),
-        labels: args.node_labels.iter().cloned().collect(),
+        labels: args.labels()?,
         max_pods: args.max_pods,
         lease_renewal: LEASE_RENEWAL,
         lease_duration: LEASE_DURATION,
         options: args.options.clone(),
-    }
+    })
 }

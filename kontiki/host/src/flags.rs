@@ -11,6 +11,9 @@ use clap::Arg;
 /// The default port of the Kubernetes API.
 pub const API_PORT: u16 = 6443;
 
+/// The label that names a node's zone.
+pub const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
+
 /// The variable that names the configuration file.
 pub const CONFIG_VARIABLE: &str = "KONTIKI_CONFIG";
 /// As long as a CA.
@@ -53,9 +56,23 @@ pub fn external_address(text: &str) -> Result<IpAddr, String> {
         .ok_or_else(|| "write an IP address that other machines can reach, without a port".to_owned())
 }
 
+/// The name of a zone, which becomes the value of [`ZONE_LABEL`].
+pub fn zone(text: &str) -> Result<String, String> {
+    let is_valid = !text.is_empty() && apimachinery::names::label_value(text).is_empty();
+    let form =
+        "write a name like room-1: up to 63 letters, digits, '-', '_' and '.', with a letter or digit at each end";
+    is_valid.then(|| text.to_owned()).ok_or_else(|| form.to_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_zone_is_the_value_of_a_label() {
+        assert_eq!(zone("eu-west-1a").unwrap(), "eu-west-1a");
+        assert!(["", "room 1", "küche", "-a", &"a".repeat(64)].iter().all(|text| zone(text).is_err()));
+    }
 
     #[test]
     fn an_external_address_leads_to_one_other_machine() {

@@ -184,6 +184,7 @@ fn own_report(store: &Store) -> StoreReport {
         fsync_p99_micros: Some(own.fsync_p99.as_secs_f64() * 1e6),
         ..MemberState::default()
     };
+    let zones = store.zones();
     let describe = |member: store::Member| {
         let is_own = member.id == own.member_id;
         MemberReport {
@@ -191,6 +192,7 @@ fn own_report(store: &Store) -> StoreReport {
             address: member.client_urls.first().map_or_default(|url| store_report::host(url)),
             name: member.name,
             voter: !member.learner,
+            zone: zones.get(&member.id).cloned(),
             role: if is_own { role } else { Role::Silent },
             version: is_own.then(|| own.version.to_owned()),
             state: is_own.then(|| state.clone()),

@@ -11,7 +11,7 @@ use client::{
     event_recorder::{Event, Severity},
 };
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::ObjectReference;
+use kontiki_access::master_events;
 use store::Store;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -133,12 +133,6 @@ impl ApiOnly {
     }
 
     fn event(&self, severity: Severity, reason: &str, message: String) -> Event {
-        let about = ObjectReference {
-            kind: Some("Master".to_owned()),
-            namespace: Some("kube-system".to_owned()),
-            name: Some(self.name.clone()),
-            ..ObjectReference::default()
-        };
-        Event { about, severity, reason: reason.to_owned(), message }
+        Event { about: master_events::subject(&self.name), severity, reason: reason.to_owned(), message }
     }
 }

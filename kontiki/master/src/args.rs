@@ -60,6 +60,9 @@ pub struct ServerArgs {
     /// This master's name, address and ports.
     #[command(flatten)]
     pub master: MasterArgs,
+    /// The machines that may fail together with this one, such as a room; it spreads the masters' votes, and labels the Node
+    #[arg(long, value_name = "NAME", value_parser = flags::zone)]
+    pub zone: Option<String>,
     /// A further DNS name or IP address for the API's certificate, such as that of a load balancer; repeatable
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = tls_san)]
     pub tls_san: Vec<String>,

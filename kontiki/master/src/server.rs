@@ -52,14 +52,14 @@ use crate::{
     first_tokens::first_tokens,
     image_sharing,
     join::{self, JoinService},
-    manifests, recovery,
+    manifests, member_routes, recovery,
     rejoin::{self, Loss},
-    signer,
+    role_events, signer,
     snapshot_schedule::{self, Schedule},
     systemd,
     tunnels::{self, Tunnels},
     upgrade::{self, Upgrades, old_peers},
-    volume_backups,
+    volume_backups, zone,
 };
 
 /// How one run of a master ended.
@@ -228,7 +228,9 @@ async fn serve(
     tasks.spawn(crate::migration::run(upgrades.clone(), parts.clone()).boxed());
     tasks.spawn(upgrades.run(restart.clone(), args.disable_upgrade, parts.clone()).boxed());
     tasks.spawn(api_vip::run(store.clone(), args.api_vip, master.address, parts.clone()).boxed());
+    tasks.spawn(role_events::run(store.role_changes(), api.clone(), master.name.clone(), parts.clone()).boxed());
     let chores = [
+        zone::run(store.clone(), api.clone(), master.name.clone(), args.zone.clone()).boxed(),
         announcement::run(join_service.clone(), nodes.clone()).boxed(),
         credentials.run(valid).boxed(),
         data_keys::check(store.clone(), dir.clone(), master_key).boxed(),
@@ -316,6 +318,7 @@ fn own_routes(
     let Upgrades { dir, master, service } = &**upgrades;
     Ok(admin_routes::routes(dir.clone(), master.clone(), service.clone(), backups.clone())
         .merge(admin_routes::settings(service.clone(), args))
+        .merge(member_routes::routes(service.clone()))
         .merge(upgrade::routes::routes(upgrades.clone()))
         .merge(image_sharing::routes(service.clone(), nodes.clone()))
         .merge(volume_backups::routes(service, &args.backup)?)

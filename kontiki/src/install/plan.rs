@@ -78,6 +78,7 @@ impl Plan {
             config.0.remove(kontiki_config::DISABLE_AGENT);
             agent = Some(effective.args_of(Service::Agent)?);
         }
+        agent.as_ref().map(AgentArgs::labels).transpose()?;
         refuse_moves(&lasting_only(before), server.as_ref(), agent.as_ref())?;
         let text = config.to_text(former_text.as_deref().unwrap_or(HEADER));
         let sets_backups =
@@ -200,12 +201,21 @@ mod tests {
         assert!(complaint(Service::Agent, &[("join", "https://m1:6443")], &[]).contains("--token"));
         assert!(complaint(Service::Server, &[("max-pods", "7")], &[("disable-agent", "true")]).contains("--max-pods"));
         assert!(complaint(Service::Server, &[("server-dir", "/a"), ("agent-dir", "/a/b")], &[]).contains("separate"));
+        let label = [("node-label", "topology.kubernetes.io/zone=attic")];
+        assert!(complaint(Service::Server, &[("zone", "cellar")], &label).contains("contradicts"));
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join(crate::install::STAMP), "").unwrap();
         let file = [("agent-dir", dir.path().to_str().unwrap())];
         assert!(
             plan(Service::Agent, &[("agent-dir", "/b")], &file).is_err_and(|it| it.to_string().contains("uninstall"))
         );
+    }
+
+    #[test]
+    fn a_masters_zone_labels_its_node() {
+        let plan = plan(Service::Server, &[("zone", "cellar")], &[]).unwrap();
+        assert_eq!(plan.server.unwrap().zone.as_deref(), Some("cellar"));
+        assert_eq!(plan.agent.unwrap().labels().unwrap()["topology.kubernetes.io/zone"], "cellar");
     }
 
     #[test]

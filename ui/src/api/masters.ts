@@ -12,6 +12,7 @@ export interface Member {
   name: string;
   address: string;
   voter: boolean;
+  zone: string | null;
   role: Role;
   version: string | null;
   state: {
@@ -34,6 +35,8 @@ export interface Masters {
   leader: string | null;
   term: number;
   mayFail: number;
+  /** Which zones may fail. Null if no master has one. */
+  zones: string | null;
   warnings: string[];
   /** Null until a master has reported on backups. */
   backup: Backup | null;

@@ -1,12 +1,12 @@
 //! The rules, as a pure function of the cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
-use kontiki_access::store_report::{MemberReport, Role};
+use kontiki_access::store_report::MemberReport;
 use kontiki_api::{local_storage, repository};
-use kontiki_host::text::age;
+use kontiki_host::{flags::ZONE_LABEL, text::age};
 use kube::ResourceExt as _;
 
 use super::{
@@ -19,27 +19,58 @@ const PROXY_LABEL: &str = "kontiki.io/proxy";
 /// A daily backup stays recent while the next one is made.
 const RECENT: SignedDuration = SignedDuration::from_hours(26);
 
-/// `budget` is that of [`Placement::new`].
+/// Machines that fail together.
+pub(super) type Machines<'a> = BTreeSet<&'a str>;
+
+/// A consequence, and the nodes that must all be lost for it.
+type Exposure<'a> = (Kind, Machines<'a>, String);
+
+/// `budget` is that of [`Placement::new`]. Zones are analysed only if no machine is chosen.
 pub(super) fn analyse(cluster: &Cluster, chosen: &[String], now: Timestamp, budget: usize) -> Report {
-    let is_chosen = |name: &&str| chosen.is_empty() || chosen.iter().any(|it| it == name);
-    let names =
-        cluster.nodes.keys().map(String::as_str).chain(cluster.masters.iter().map(|it| machine_of(cluster, it)));
     let mut placement = Placement::new(cluster, budget);
-    let mut machines: BTreeMap<&str, Consequences> =
-        names.filter(is_chosen).map(|name| (name, Consequences::new())).collect();
-    for (name, consequences) in &mut machines {
-        for (kind, message) in quorum(cluster, name).into_iter().chain(placement.without(name)) {
+    let mut by_first_node: BTreeMap<Option<&str>, Vec<Exposure<'_>>> = BTreeMap::new();
+    for exposure in data(cluster, now).into_iter().chain(replicas(cluster)) {
+        by_first_node.entry(exposure.1.first().copied()).or_default().push(exposure);
+    }
+
+    let mut analyse_loss = |lost: &Machines<'_>| {
+        let exposed = lost.iter().filter_map(|name| by_first_node.get(&Some(*name))).flatten();
+        let stopped = exposed.filter(|(_, nodes, _)| nodes.is_subset(lost));
+        let stopped = stopped.map(|(kind, _, message)| (*kind, message.clone()));
+        let mut consequences = Consequences::new();
+        for (kind, message) in quorum(cluster, lost).into_iter().chain(placement.without(lost)).chain(stopped) {
             consequences.entry(kind).or_default().insert(message);
         }
+        consequences
+    };
+
+    let mut names: Machines<'_> = cluster.nodes.keys().map(String::as_str).collect();
+    names.extend(cluster.masters.iter().map(|master| machine_of(cluster, master)));
+    names.retain(|name| chosen.is_empty() || chosen.iter().any(|it| it == name));
+    let machines = names.into_iter().map(|name| (name, analyse_loss(&[name].into()))).collect();
+
+    let zones = if chosen.is_empty() { zones(cluster) } else { BTreeMap::new() };
+    let zones = zones.into_iter().map(|(zone, lost)| (zone, analyse_loss(&lost))).collect();
+    Report::new(machines, zones)
+}
+
+/// The machines of each zone. A zone that has them all is left out, since its loss needs no analysis.
+fn zones(cluster: &Cluster) -> BTreeMap<&str, Machines<'_>> {
+    let nodes = cluster.nodes.iter().map(|(name, node)| (name.as_str(), node.labels().get(ZONE_LABEL)));
+    let mut machines = BTreeMap::from_iter(nodes);
+    for master in &cluster.masters {
+        let zone = machines.entry(machine_of(cluster, master)).or_default();
+        *zone = master.zone.as_ref().or(*zone);
     }
-    for (kind, found) in [(Kind::Data, data(cluster, now)), (Kind::Replicas, replicas(cluster))] {
-        for (node, message) in found {
-            if let Some(consequences) = machines.get_mut(node) {
-                consequences.entry(kind).or_default().insert(message);
-            }
+
+    let mut zones: BTreeMap<&str, Machines<'_>> = BTreeMap::new();
+    for (name, zone) in &machines {
+        if let Some(zone) = zone.filter(|zone| !zone.is_empty()) {
+            zones.entry(zone).or_default().insert(name);
         }
     }
-    Report::new(machines)
+    zones.retain(|_, in_zone| in_zone.len() < machines.len());
+    zones
 }
 
 /// The name of the node with the master's address, or else its own.
@@ -51,22 +82,22 @@ fn machine_of<'a>(cluster: &'a Cluster, master: &'a MemberReport) -> &'a str {
     node.map_or(&master.name, |(name, _)| name)
 }
 
-fn quorum(cluster: &Cluster, machine: &str) -> Option<(Kind, String)> {
+fn quorum(cluster: &Cluster, lost: &Machines<'_>) -> Option<(Kind, String)> {
     if cluster.masters.is_empty() {
         return Some((Kind::Unchecked, "the quorum is not checked, since the masters did not report it".to_owned()));
     }
-    let voters = || cluster.masters.iter().filter(|master| master.voter);
-    let up = || voters().filter(|master| matches!(master.role, Role::Leader | Role::Follower));
-    let (all, left) = (voters().count(), up().filter(|master| machine_of(cluster, master) != machine).count());
+    let all = cluster.masters.iter().filter(|master| master.voter).count();
+    let up = || cluster.masters.iter().filter(|master| master.is_in_quorum());
+    let left = up().filter(|master| !lost.contains(machine_of(cluster, master))).count();
     let message = format!("{left} of {all} voting masters would be left: the API stops, and no pod is replaced");
     (left < up().count() && left <= all / 2).then_some((Kind::Quorum, message))
 }
 
 /// The claims whose data is on one node and in no recent backup.
-fn data(cluster: &Cluster, now: Timestamp) -> Vec<(&str, String)> {
+fn data(cluster: &Cluster, now: Timestamp) -> Vec<Exposure<'_>> {
     let found = cluster.volumes.iter().filter_map(|(claim, volume)| {
         let node = volume.nodes.first().filter(|_| volume.nodes.len() == 1)?;
-        Some((node.as_str(), format!("claim {claim} {}", missing_backup(&volume.object, now)?)))
+        Some((Kind::Data, [node.as_str()].into(), format!("claim {claim} {}", missing_backup(&volume.object, now)?)))
     });
     found.collect()
 }
@@ -87,15 +118,16 @@ fn missing_backup(volume: &PersistentVolume, now: Timestamp) -> Option<String> {
     }
 }
 
-/// The workloads that have all their ready pods on one node.
-fn replicas(cluster: &Cluster) -> Vec<(&str, String)> {
+/// Each workload with the nodes of its ready pods.
+fn replicas(cluster: &Cluster) -> Vec<Exposure<'_>> {
     let (mut found, mut places) = (Vec::new(), BTreeMap::<String, Vec<&str>>::new());
     for (node, pods) in &cluster.pods {
         for pod in pods.iter().filter(|pod| is_ready(pod)) {
             match (controller(pod), workload(pod)) {
                 (None, _) => {
                     let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
-                    found.push((node.as_str(), format!("Pod {namespace}/{name} has no controller to replace it")));
+                    let message = format!("Pod {namespace}/{name} has no controller to replace it");
+                    found.push((Kind::Replicas, [node.as_str()].into(), message));
                 }
                 (Some(owner), Some(workload)) if owner.kind != "Job" => places.entry(workload).or_default().push(node),
                 // A proxy's DaemonSet serves beside its Deployment, which has the same name.
@@ -107,14 +139,13 @@ fn replicas(cluster: &Cluster) -> Vec<(&str, String)> {
             }
         }
     }
-    found.extend(places.iter().filter_map(|(workload, nodes)| match nodes[..] {
-        [node] => Some((node, format!("{workload} has its only ready replica here"))),
-        // The nodes are sorted.
-        [node, .., last] if node == last => {
-            Some((node, format!("{workload} has all {} ready replicas here", nodes.len())))
-        }
-        _ => None,
-    }));
+    for (workload, nodes) in places {
+        let message = match nodes.len() {
+            1 => format!("{workload} has its only ready replica here"),
+            count => format!("{workload} has all {count} ready replicas here"),
+        };
+        found.push((Kind::Replicas, nodes.into_iter().collect(), message));
+    }
     found
 }
 

@@ -1,4 +1,4 @@
-//! Asks the scheduler's own cycle where the pods of a lost node would go.
+//! Asks the scheduler's own cycle where the pods of lost nodes would go.
 
 use std::{
     cmp::Reverse,
@@ -17,6 +17,7 @@ use scheduler::{
 };
 
 use super::{
+    analysis::Machines,
     cluster::{Cluster, controller, workload},
     report::Kind,
 };
@@ -46,10 +47,10 @@ impl<'a> Placement<'a> {
     }
 
     /// The workloads with pods that would find no other node.
-    pub(super) fn without(&mut self, name: &str) -> Vec<(Kind, String)> {
+    pub(super) fn without(&mut self, lost: &Machines<'_>) -> Vec<(Kind, String)> {
         let cluster = self.cluster;
-        let Some(node) = cluster.nodes.get(name) else { return Vec::new() };
-        let pods = cluster.pods_on(name).iter();
+        let nodes = || lost.iter().filter_map(|name| cluster.nodes.get_key_value(*name));
+        let pods = nodes().flat_map(|(name, _)| cluster.pods_on(name));
         let mut moving: Vec<_> = pods.filter_map(|pod| Some((pod, pod.spec.as_ref()?, workload(pod)?))).collect();
         let Some(left) = self.budget.checked_sub(moving.len() * cluster.nodes.len()) else {
             return vec![(
@@ -64,21 +65,23 @@ impl<'a> Placement<'a> {
             effect: "NoSchedule".to_owned(),
             ..Taint::default()
         };
-        self.snapshot
-            .set_node(name, Some(Arc::new(NodeFacts { taints: vec![taint], pods_max: 0, ..node_facts(node) })));
-        for pod in cluster.pods_on(name) {
-            self.snapshot.observe(uid(pod), None);
+        for (name, node) in nodes() {
+            let dead = NodeFacts { taints: vec![taint.clone()], pods_max: 0, ..node_facts(node) };
+            self.snapshot.set_node(name, Some(Arc::new(dead)));
+            for pod in cluster.pods_on(name) {
+                self.snapshot.observe(uid(pod), None);
+            }
         }
         moving.sort_by_key(|(_, spec, _)| Reverse(spec.priority.unwrap_or_default()));
         let mut stranded = BTreeMap::new();
         // A pod may have an affinity to one that moves after it, so those that find no node get a second try.
-        moving.retain(|(pod, spec, _)| self.relocate(pod, spec, name).is_err());
+        moving.retain(|(pod, spec, _)| self.relocate(pod, spec, lost).is_err());
         for (pod, spec, workload) in moving {
-            if let Err(why) = self.relocate(pod, spec, name) {
+            if let Err(why) = self.relocate(pod, spec, lost) {
                 stranded.entry(workload).or_insert((0, why)).0 += 1;
             }
         }
-        self.add(name, node);
+        nodes().for_each(|(name, node)| self.add(name, node));
         let describe =
             |(workload, (count, why))| (Kind::Room, format!("{workload} cannot move {count} of its pods: {why}"));
         stranded.into_iter().map(describe).collect()
@@ -97,10 +100,10 @@ impl<'a> Placement<'a> {
         schedule(&candidate, &self.snapshot, 0).map(drop).map_err(refusal)
     }
 
-    fn relocate(&mut self, pod: &Pod, spec: &PodSpec, from: &str) -> Result<(), String> {
+    fn relocate(&mut self, pod: &Pod, spec: &PodSpec, lost: &Machines<'_>) -> Result<(), String> {
         let mut spec = PodSpec { node_name: None, ..spec.clone() };
         if let Some(nodes) = self.cluster.nodes_for_volumes(pod) {
-            if nodes.iter().all(|node| node == from) {
+            if nodes.iter().all(|node| lost.contains(node.as_str())) {
                 return Err("no other node reaches the volumes".to_owned());
             }
             restrict(&mut spec, &nodes);

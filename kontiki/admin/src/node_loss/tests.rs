@@ -85,6 +85,26 @@ fn the_quorum_depends_on_the_masters_that_are_up() {
 }
 
 #[test]
+fn the_machines_of_a_zone_are_lost_together() {
+    let mut given = Given::nodes(3);
+    for (node, cpu) in [("n1", "1"), ("n2", "1")] {
+        given.pod("ReplicaSet", "web", node, cpu);
+    }
+    given.pod("DaemonSet", "agent", "n3", "3");
+    for node in &mut given.nodes {
+        node["metadata"]["labels"]["topology.kubernetes.io/zone"] = "cellar".into();
+    }
+    given.check(&[]);
+
+    given.masters[2].zone = Some("attic".to_owned());
+    given.check(&[
+        "zone cellar quorum 1 of 3 voting masters would be left",
+        "zone cellar replicas Deployment a/web has all 2 ready replicas here",
+        "zone cellar room Deployment a/web cannot move 1 of its pods",
+    ]);
+}
+
+#[test]
 fn only_a_ready_replica_elsewhere_keeps_a_workload_up() {
     let mut given = Given::nodes(3);
     for kind in ["ReplicaSet", "ReplicaSet", "", "StatefulSet", "DaemonSet", "Job", "Node"] {

@@ -22,6 +22,7 @@ use kontiki_access::{
     culprits::GroupReport,
     routes::{OWN_QUERY, STATUS_PATH},
     store_report::{MemberReport, Role, StoreReport},
+    tolerance::Tolerance,
 };
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -42,6 +43,8 @@ pub(super) struct Report {
     term: u64,
     /// How many more voters may fail before the quorum is lost.
     may_fail: usize,
+    /// Which zones may fail, if the masters have any.
+    zones: Option<String>,
     warnings: Vec<String>,
     backup: Option<BackupReport>,
     /// The user may not see the members.
@@ -169,6 +172,7 @@ impl Known {
             leader,
             term,
             may_fail: healthy.saturating_sub(voters().count() / 2 + 1),
+            zones: Tolerance::about_zones(&members),
             warnings: self.full.store.warnings.clone(),
             backup: self.full.store.backup.clone(),
             denied: self.denied,

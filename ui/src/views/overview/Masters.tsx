@@ -19,7 +19,7 @@ import type { Tone } from "../../lib/objects";
 const ROLES: Record<Role, [Tone, string]> = {
   leader: ["good", "Leader"],
   follower: ["good", "Follower"],
-  learner: ["good", "Learner"],
+  learner: ["good", "Spare"],
   "no-leader": ["warn", "No leader"],
   silent: ["bad", "Not responding"],
 };
@@ -43,7 +43,7 @@ function RoleStrip({ spans }: { spans: RoleSpan[] }) {
   );
 }
 
-function MemberTile({ member: { name, address, role, version, state } }: { member: Member }) {
+function MemberTile({ member: { name, address, zone, role, version, state } }: { member: Member }) {
   const [tone, text] = ROLES[role];
   const micros = state?.fsyncP99Micros ?? undefined;
   const figure = (value: number | undefined) => (value === undefined ? "–" : number(value));
@@ -54,6 +54,7 @@ function MemberTile({ member: { name, address, role, version, state } }: { membe
           <strong>{printable(name)}</strong>{" "}
           <span class="muted" title={version ? `Version ${version}` : undefined}>
             {address}
+            {zone && ` in ${printable(zone)}`}
           </span>
         </span>
         {role === "leader" ? (
@@ -135,6 +136,7 @@ export function MastersCard() {
           ))}
         </ul>
       ) : null}
+      {state?.zones && <p class="muted">Zones: {printable(state.zones)}</p>}
       {state?.backup && <p class="muted">Last good backup: {state.backup.summary}</p>}
       {state?.backup?.problems.map(({ failing, message, fix }) => (
         <Notice key={message} tone={failing ? "bad" : "warn"}>

@@ -1,4 +1,4 @@
-// What the loss of each machine would stop.
+// What the loss of each machine or zone would stop.
 
 import { ChevronRight, Wrench } from "lucide-preact";
 import { useState } from "preact/hooks";
@@ -18,6 +18,7 @@ interface Machine {
 interface Report {
   machines: Machine[];
   omitted: number;
+  zones: Machine[];
 }
 
 const SHOWN_FIRST = 5;
@@ -66,9 +67,10 @@ export function NodeLoss() {
   const { value, error } = useLoad(key, (signal) => request<Report>("/ui/node-loss", { signal }), INTERVAL);
   const [all, setAll] = useState(false);
   if (error?.code === 403 || !(value ?? error)) return null;
-  const { machines = [], omitted = 0 } = value ?? {};
-  const needed = machines.filter(({ risks }) => risks.length > 0);
-  const spare = machines.filter(({ risks }) => risks.length === 0).map(({ name }) => printable(name));
+  const { machines = [], omitted = 0, zones = [] } = value ?? {};
+  const losses = [...zones.map((zone) => ({ ...zone, name: `zone ${zone.name}` })), ...machines];
+  const needed = losses.filter(({ risks }) => risks.length > 0);
+  const spare = losses.filter(({ risks }) => risks.length === 0).map(({ name }) => printable(name));
   const shown = all ? needed : needed.slice(0, SHOWN_FIRST);
   return (
     <Card title="What if this machine dies?" flush>

@@ -1,0 +1,58 @@
+//! The Events about masters, which have no object of their own.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Event, ObjectReference};
+use kube::api::{Api, ListParams};
+use serde::Serialize;
+use tokio::time::timeout;
+
+use crate::connection::Connection;
+
+/// The source of the Events about changes of role.
+pub const ROLES_COMPONENT: &str = "kontiki-roles";
+const NAMESPACE: &str = "kube-system";
+/// A list needs a quorum, and the commands that show it do not.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What an Event about this master refers to.
+pub fn subject(name: &str) -> ObjectReference {
+    ObjectReference {
+        kind: Some("Master".to_owned()),
+        namespace: Some(NAMESPACE.to_owned()),
+        name: Some(name.to_owned()),
+        ..ObjectReference::default()
+    }
+}
+
+/// A change of a master's role.
+#[derive(Clone, Debug, Serialize)]
+pub struct RoleChange {
+    /// When it last happened.
+    pub time: Timestamp,
+    /// The master, the change and its reason.
+    pub message: String,
+}
+
+impl RoleChange {
+    /// Those whose Events have not expired, the oldest first.
+    pub async fn recent(connection: &Connection) -> Result<Vec<Self>> {
+        let events: Api<Event> = Api::namespaced(connection.api()?.client("kontiki-status").await?, NAMESPACE);
+        let selector = ListParams::default().fields(&format!("source={ROLES_COMPONENT}"));
+        let mut events = timeout(TIMEOUT, events.list(&selector)).await??.items;
+
+        // Their times are whole seconds, and come from several clocks.
+        events.sort_by_key(|event| event.metadata.resource_version.as_ref()?.parse::<u64>().ok());
+        let read = |event: Event| Some(Self { time: event.last_timestamp?.0, message: event.message? });
+        Ok(events.into_iter().filter_map(read).collect())
+    }
+
+    /// The message with its age, safe for a terminal.
+    pub fn line(&self) -> String {
+        let seconds = apimachinery::clock::now().duration_since(self.time).as_secs();
+        let age = kontiki_host::text::age(seconds.try_into().unwrap_or(0));
+        format!("{age} ago, {}", apimachinery::text::printable(&self.message))
+    }
+}
