@@ -12,7 +12,7 @@ use kontiki_access::cluster::clusters;
 use kontiki_admin::{
     backup, doctor, image,
     kubeconfig::{self, KubeconfigArgs},
-    network,
+    master, network,
     recover::{self, RecoverArgs},
     revoke::{self, RevokeArgs},
     rotate::{self, RotateArgs},
@@ -107,6 +107,9 @@ enum Command {
     Volume(volume::VolumeArgs),
     /// Save, verify and restore plain snapshots of the store, which lack the keys that a backup has
     Snapshot(snapshot::SnapshotArgs),
+    /// List the masters with their roles and zones, remove one, or move the leader
+    #[command(subcommand)]
+    Master(master::Command),
     /// Inspect the store
     Store(store_status::StoreArgs),
     /// Form a new cluster from one surviving master after permanent quorum loss
@@ -293,6 +296,7 @@ fn run(command: Command) -> Result<bool> {
         Command::Backup(args) => block_on(backup::run(args, &mut say)),
         Command::Volume(args) => block_on(volume::run(args, &mut say)),
         Command::Snapshot(args) => block_on(snapshot::run(args, &mut say)),
+        Command::Master(command) => block_on(master::run(command)).map(|text| say(&text)),
         Command::Store(args) => block_on(store_status::run(args)).map(|text| say(&text)),
         Command::Completions { shell } => print(&manual::completions(shell)),
         Command::Version => print(Cli::command().render_version().trim_end()),

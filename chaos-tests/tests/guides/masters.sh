@@ -5,10 +5,9 @@ on_machine m1 'kontiki install server --init' >/dev/null
 run_page how-to/masters '> master.token' master.token "$WORK/master.token"
 
 ip link set to-m2 down
-failed=$(on_machine m1 'kontiki store status' | awk '$2 == "m2" { print $1 }')
 on_machine m1 'kubectl delete node m2 && kontiki token create --role master' | tail -n 1 >master.token
 on_machine m4 "kontiki install server --join https://10.0.0.1:6443 --token @$WORK/master.token" >/dev/null
-run_page how-to/masters 'member remove' 91110ac36f748a97 "$failed"
+run_page how-to/masters 'master remove'
 eventually eval "on_machine m1 'kontiki store status' | grep -E 'm4 .* (follower|leader)'"
 
 run_page how-to/masters 'kontiki leave'

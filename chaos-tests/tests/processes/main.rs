@@ -58,6 +58,7 @@ mod lost_nodes;
 mod machine;
 mod machines;
 mod manifests;
+mod master_command;
 mod memory_budget;
 mod monitoring;
 mod names;

@@ -52,9 +52,7 @@ fn kill_master(host: &Host) {
 /// Removes `m2` while it is down, as an administrator does with a failed master.
 fn remove_m2(m1: &Host, m2: &Host) {
     kill_master(m2);
-    let id = m1.ok(r#"kontiki store status | awk '$2 == "m2" { printf $1 }'"#);
-    let credentials = "--cacert store-ca.crt --cert etcd-client.crt --key etcd-client.key";
-    m1.ok(&format!("cd {SERVER_DIR}/pki; etcdctl --endpoints https://10.0.0.1:2379 {credentials} member remove {id}"));
+    m1.ok("kontiki master remove m2");
 }
 
 /// The files of the master's directory that hold a private key.

@@ -1,5 +1,6 @@
 //! The commands that an administrator runs against a cluster or a master's directory.
 
+mod any_master;
 pub mod backup;
 mod cluster;
 pub mod doctor;
@@ -7,6 +8,7 @@ pub mod image;
 pub mod kubeconfig;
 pub mod leave;
 pub mod local_credentials;
+pub mod master;
 mod master_dir;
 mod memory_budget;
 pub mod network;

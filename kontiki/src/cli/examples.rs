@@ -29,6 +29,10 @@ sudo kontiki install agent --join https://10.0.0.1:6443 --token @node.token
 sudo kontiki upgrade kontiki.deb
 sudo kontiki upgrade --commit
 sudo kontiki uninstall
+kontiki master list
+kontiki master remove m3
+kontiki master lead m2
+kontiki master promote m4
 sudo kontiki leave
 sudo kontiki image import web.tar
 sudo kontiki image list

@@ -70,8 +70,8 @@ pub(crate) async fn run(args: UninstallArgs, say: &mut dyn FnMut(&str)) -> Resul
                 });
             }
             Err(error) => say(&format!(
-                "warning: this master could not leave its cluster ({error:#}). If the others have a quorum, remove the member with \
-                 `etcdctl member remove`, or install a new master at this address. If they have none, see `kontiki recover --help`."
+                "warning: this master could not leave its cluster ({error:#}). If the others have a quorum, remove it with \
+                 `kontiki master remove`, or install a new master at this address. If they have none, see `kontiki recover --help`."
             )),
         }
     }

@@ -19,6 +19,7 @@ use kontiki_access::{
     culprits::{Culprit, GroupReport},
     routes::SETTINGS_PATH,
     store_report::{MOVED_OR_LOST, MemberReport, Role, StoreReport},
+    tolerance::Tolerance,
 };
 use kontiki_host::flags::API_PORT;
 use kontiki_preflight::Finding;
@@ -52,8 +53,8 @@ pub(super) fn unreachable(error: &anyhow::Error) -> Finding {
 
 /// Whether a quorum may be there, and the findings that no culprit explains.
 pub(super) fn judge(store: &StoreReport, culprits: &[Culprit]) -> (bool, Vec<Finding>) {
-    let in_contact = |member: &&MemberReport| member.voter && matches!(member.role, Role::Leader | Role::Follower);
-    let (voters, up) = (store.voters(), store.members.iter().filter(in_contact).count());
+    let voters = store.voters();
+    let up = store.members.iter().filter(|member| member.is_in_quorum()).count();
     let responding = store.members.iter().filter(|member| member.voter && member.role != Role::Silent).count();
     let needed = voters / 2 + 1;
     let is_short = store.members.len() < 3;
@@ -93,7 +94,7 @@ pub(super) fn judge(store: &StoreReport, culprits: &[Culprit]) -> (bool, Vec<Fin
     let members = store.members.iter().filter(|member| up >= needed || member.role != Role::NoLeader);
     let has_alarm = |it: &MemberReport| it.role != Role::NoLeader && it.state.iter().any(|it| !it.alarms.is_empty());
     let members = members.filter(|member| has_alarm(member) || !is_sick(member, culprits));
-    let mut problems: Vec<Finding> = members.filter_map(|it| member(it, up >= needed)).collect();
+    let mut problems: Vec<Finding> = members.filter_map(|it| member(it, store, up >= needed)).collect();
     if !store.without_api_vip.is_empty() {
         let masters = store.without_api_vip.join(", ");
         let message = format!("the virtual address is down whenever one of these masters leads: {masters}");
@@ -102,21 +103,32 @@ pub(super) fn judge(store: &StoreReport, culprits: &[Culprit]) -> (bool, Vec<Fin
     if up >= needed && culprits.is_empty() {
         problems = hosts::or_ok(problems, "masters", "all respond, have caught up and have no alarm".to_owned());
     }
-    (up >= needed, [vec![quorum], problems].concat())
+    (up >= needed, [quorum].into_iter().chain(zones(&store.members)).chain(problems).collect())
+}
+
+/// Masters that are all in one zone get no warning: a cloud labels them so, whether or not the cluster is meant to span zones.
+fn zones(members: &[MemberReport]) -> Option<Finding> {
+    let message = Tolerance::about_zones(members)?;
+    let spans_zones = members.iter().any(|member| member.zone != members[0].zone);
+    if !spans_zones || Tolerance::of(members).vital_zones.is_empty() {
+        return Some(Finding::ok("zones", message));
+    }
+    Some(Finding::warning("zones", message, "have masters in three zones, and bring back those that are down"))
 }
 
 pub(super) fn is_sick(member: &MemberReport, culprits: &[Culprit]) -> bool {
     culprits.iter().any(|it| it.involves(&member.name))
 }
 
-fn member(member: &MemberReport, has_quorum: bool) -> Option<Finding> {
+fn member(member: &MemberReport, store: &StoreReport, has_quorum: bool) -> Option<Finding> {
     let name = &member.name;
+    let is_replaced = store.members.iter().any(|other| other.name == *name && other.state.is_some());
     if let Some(problem) = member.problem() {
         let fix = match &member.state {
             None if !has_quorum => format!("start it ({START}) and open its ports"),
+            None if is_replaced => format!("another master has its name now: run `kontiki master remove {name}`"),
             None => format!(
-                "start it ({START}) and open its ports; if it is gone, add a new master, and run `etcdctl member remove {}`",
-                member.id
+                "start it ({START}) and open its ports; if it is gone, add a new master, and run `kontiki master remove {name}`"
             ),
             Some(_) if member.role == Role::NoLeader => {
                 "check its disk, and its Raft port in both directions".to_owned()
@@ -273,9 +285,28 @@ mod tests {
 
     #[test]
     fn a_removal_is_advised_only_while_there_is_a_quorum() {
-        let advises_removal = |up, down| format!("{:?}", judge(&store(up, down), &[]).1).contains("member remove");
+        let advises_removal = |up, down| format!("{:?}", judge(&store(up, down), &[]).1).contains("master remove");
         assert!(advises_removal(2, 1));
         assert!(!advises_removal(1, 1));
+    }
+
+    #[test]
+    fn a_dead_master_whose_name_is_in_use_again_is_only_to_be_removed() {
+        let mut store = store(3, 0);
+        store.members.push(MemberReport { name: "m2".into(), ..MemberReport::default() });
+        judge(&store, &[]).1[1].assert(Level::Failed, &["another master has its name", "master remove m2"]);
+    }
+
+    #[test]
+    fn a_zone_with_the_quorum_is_a_warning_unless_it_is_the_only_one() {
+        let in_zones = |zones: [&str; 3]| {
+            let mut store = store(3, 0);
+            store.members.iter_mut().zip(zones).for_each(|(member, zone)| member.zone = Some(zone.to_owned()));
+            judge(&store, &[]).1.remove(1)
+        };
+        in_zones(["a", "b", "c"]).assert(Level::Ok, &["any one zone may fail"]);
+        in_zones(["a", "a", "a"]).assert(Level::Ok, &["zone a takes the quorum"]);
+        in_zones(["a", "b", "b"]).assert(Level::Warning, &["zone b takes the quorum", "three zones"]);
     }
 
     #[test]
@@ -290,7 +321,7 @@ mod tests {
 
         let dead = with_spare(3, 0, Role::Silent);
         dead[0].assert(Level::Ok, &["3 of 3", "1 more may fail"]);
-        dead[1].assert(Level::Failed, &["spare master m4 does not respond", "member remove"]);
+        dead[1].assert(Level::Failed, &["spare master m4 does not respond", "master remove m4"]);
         with_spare(2, 0, Role::Silent)[0].assert(Level::Warning, &["2 of 2", "bring the other masters back"]);
         with_spare(1, 2, Role::Silent)[0].assert(Level::Failed, &["the others that vote: m2, m3 ("]);
     }

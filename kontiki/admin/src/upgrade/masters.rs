@@ -1,25 +1,14 @@
 //! The requests of `kontiki upgrade`. They go to whichever master responds, since the masters restart meanwhile.
 
-use std::{
-    fs::File,
-    io::Write as _,
-    net::SocketAddr,
-    path::Path,
-    sync::atomic::{AtomicUsize, Ordering::Relaxed},
-    time::Duration,
-};
+use std::{fs::File, io::Write as _, net::SocketAddr, path::Path, time::Duration};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
-use http::{Method, StatusCode};
+use http::Method;
 use http_body_util::{BodyExt as _, Empty, Full, StreamBody};
 use hyper::body::Frame;
-use kontiki_access::{
-    api_access::{ApiAccess, Refusal},
-    connection::is_denied,
-    routes::BACKUP_PATH,
-};
+use kontiki_access::{api_access::ApiAccess, routes::BACKUP_PATH};
 use kontiki_upgrade::{
     plan::Status,
     programs,
@@ -28,50 +17,27 @@ use kontiki_upgrade::{
 use tokio::{task::block_in_place, time::timeout};
 
 use super::package::Binary;
-use crate::snapshot::folder_of;
+use crate::{any_master::AnyMaster, snapshot::folder_of};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 pub(super) struct Masters {
     access: ApiAccess,
-    addresses: Vec<SocketAddr>,
-    /// The index of the one that responded last.
-    preferred: AtomicUsize,
+    any: AnyMaster,
 }
 
 impl Masters {
     pub(super) async fn of(access: ApiAccess) -> Result<Self> {
-        Ok(Self { addresses: access.addresses().await?, access, preferred: AtomicUsize::new(0) })
-    }
-
-    async fn any<T, F: Future<Output = Result<T>>>(&self, ask: impl Fn(SocketAddr) -> F) -> Result<T> {
-        let mut failures = Vec::new();
-        for (at, address) in
-            self.addresses.iter().enumerate().cycle().skip(self.preferred.load(Relaxed)).take(self.addresses.len())
-        {
-            let error = match ask(*address).await {
-                Ok(done) => {
-                    self.preferred.store(at, Relaxed);
-                    return Ok(done);
-                }
-                Err(error) if is_denied(&error) => return Err(error),
-                Err(error) => error,
-            };
-            if error.downcast_ref::<Refusal>().is_some_and(|refusal| refusal.code == StatusCode::CONFLICT) {
-                return Err(error);
-            }
-            failures.push(format!("{address}: {error:#}"));
-        }
-        bail!("no master can do this now: {}", failures.join("; "))
+        Ok(Self { any: AnyMaster::of(&access).await?, access })
     }
 
     pub(super) async fn status(&self) -> Result<Status> {
-        self.any(|address| self.access.get_json(address, PATH)).await
+        self.any.ask(|address| self.access.get_json(address, PATH)).await
     }
 
     pub(super) async fn request(&self, request: &Request) -> Result<()> {
-        self.any(async |address| self.post(address, request).await).await
+        self.any.ask(async |address| self.post(address, request).await).await
     }
 
     async fn post(&self, address: SocketAddr, request: &Request) -> Result<()> {
@@ -93,7 +59,7 @@ impl Masters {
             }
             Ok(file)
         };
-        let file = self.any(download).await?;
+        let file = self.any.ask(download).await?;
         block_in_place(|| {
             file.as_file().sync_all()?;
             file.persist(path)?;
@@ -113,6 +79,6 @@ impl Masters {
             }
             self.post(address, &request).await
         };
-        self.any(start).await
+        self.any.ask(start).await
     }
 }
