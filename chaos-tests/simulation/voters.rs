@@ -1,5 +1,6 @@
 //! The voters follow the members' health: losses, returns, flapping and cold starts, with the default times.
 
+mod tie_breaker;
 mod zones;
 
 use std::{collections::BTreeSet, time::Duration};

@@ -20,7 +20,9 @@ use crate::{error::Error, mvcc::range::KeyRange};
 
 /// The highest feature level that this build understands. A command of a higher level in the log stops the member, so none is
 /// proposed before every member understands it. Level 2 adds no command: it lets the layers above store new kinds of values.
-pub const FEATURE_LEVEL: u32 = 2;
+pub const FEATURE_LEVEL: u32 = 3;
+/// The level from which the membership may have a tie-breaker. A leader of a lower level would drop its mark.
+pub(crate) const TIE_BREAKER_LEVEL: u32 = 3;
 /// The level of the first release, and of every member that names none.
 pub const FIRST_FEATURE_LEVEL: u32 = 1;
 /// Operations of one transaction, as etcd limits them.

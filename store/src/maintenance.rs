@@ -11,3 +11,4 @@ pub(crate) mod log_compaction;
 pub(crate) mod log_positions;
 pub(crate) mod physical_compaction;
 pub(crate) mod scrub;
+mod tie_breaker_handover;

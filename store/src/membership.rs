@@ -3,6 +3,7 @@
 pub(crate) mod disk_reports;
 pub(crate) mod feature_level;
 pub(crate) mod planner;
+mod tie_breaker;
 mod voters;
 
 use std::{
@@ -52,6 +53,8 @@ pub struct Member {
     pub client_urls: Vec<String>,
     /// It has no vote: it is new, or a spare.
     pub learner: bool,
+    /// It replicates and votes like any member, but serves no client, and leads only until another voter has its log.
+    pub tie_breaker: bool,
 }
 
 /// How a member joins.
@@ -144,6 +147,7 @@ pub(crate) fn listed(membership: &openraft::Membership<u64, MemberInfo>) -> Vec<
         peer_urls: info.peer_urls.clone(),
         client_urls: info.client_urls.clone(),
         learner: !voters.contains(id),
+        tie_breaker: info.tie_breaker,
     };
     membership.nodes().map(member).collect()
 }
@@ -260,6 +264,7 @@ impl Cluster {
         if info.peer_urls.is_empty() || info.peer_urls.iter().any(|url| !url.starts_with("https://")) {
             return Err(Error::BadMemberUrls.into());
         }
+        tie_breaker::admit(&info, &nodes)?;
         let shares_url = |other: &MemberInfo| other.peer_urls.iter().any(|url| info.peer_urls.contains(url));
         for other in nodes.iter().filter(|(_, known)| shares_url(known)).map(|(other, _)| *other) {
             // A member may come back under another id from where it was, but not while somebody answers there.
@@ -291,6 +296,7 @@ impl Cluster {
     async fn remove(&self, id: u64) -> Result<i64, Failure> {
         let members = self.members();
         let member = members.iter().find(|member| member.id == id).ok_or_else(|| self.unless_under_way(id))?;
+        self.check_another_can_lead(member).await?;
         let change = if member.learner { None } else { Some(self.plan_removal(id).await?) };
 
         let is_self = id == self.replica.id();
@@ -366,7 +372,7 @@ impl Cluster {
         if info.name.is_empty() {
             info.name.clone_from(&known.name);
         }
-        (info.replaces, info.feature_level) = (known.replaces, known.feature_level);
+        let info = known.clone().with_address_of(info);
         if info == known {
             return self.settled(id, &info);
         }
@@ -376,6 +382,9 @@ impl Cluster {
 
     /// Hands leadership over to this member and no other.
     async fn move_leader(&self, to: u64) -> Result<i64, Failure> {
+        if self.replica.is_tie_breaker(to) {
+            return Err(Error::BadLeaderTransferee.into());
+        }
         if self.replica.leads() && to != self.replica.id() && self.replica.is_voter(to) {
             // Leadership that is offered to nobody goes to whoever is first.
             let answers = async {
@@ -441,13 +450,7 @@ pub(crate) async fn announce(cluster: Arc<Cluster>) {
         attempts.tick().await;
         let nodes = cluster.replica.nodes();
         match nodes.get(&cluster.replica.id()) {
-            Some(known)
-                if *known
-                    != MemberInfo {
-                        replaces: known.replaces,
-                        feature_level: known.feature_level,
-                        ..cluster.replica.own_info()
-                    } => {}
+            Some(known) if *known != known.clone().with_address_of(cluster.replica.own_info()) => {}
             // Not a member yet: whoever adds it knows its addresses.
             None if nodes.is_empty() => continue,
             _ => return,

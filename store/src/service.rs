@@ -29,7 +29,7 @@ use proto::{
     v3electionpb::election_server::ElectionServer,
     v3lockpb::lock_server::LockServer,
 };
-use tonic::Response;
+use tonic::{Response, Status};
 
 pub(crate) use self::calls::Calls;
 use self::{calls::Call, watch::WatchServer};
@@ -53,11 +53,22 @@ pub const LOG_END: &str = "kontiki-log-end";
 pub const IMPAIRMENTS: &str = "kontiki-impairments";
 /// The metadata of an answer to Status: [`Store::zones`], as JSON.
 pub const ZONES: &str = "kontiki-zones";
+/// The metadata of an answer to Status: the IDs of the members that are tie-breakers, as JSON.
+pub const TIE_BREAKERS: &str = "kontiki-tie-breakers";
 /// The metadata of a snapshot stream: `true` when it holds every write acknowledged before, `false` when no quorum answered
 /// and it is only what this member has.
 pub const SNAPSHOT_UP_TO_DATE: &str = "kontiki-snapshot-up-to-date";
 /// A request and what gRPC puts around it, as etcd allows.
 const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_MAX + 512 * 1024;
+/// All that a tie-breaker serves: its state, its own removal, and a copy of what may be the last replica.
+const SERVED_BY_TIE_BREAKER: [&str; 6] = [
+    "/etcdserverpb.Maintenance/Status",
+    "/etcdserverpb.Maintenance/Snapshot",
+    "/etcdserverpb.Cluster/MemberList",
+    "/etcdserverpb.Cluster/MemberRemove",
+    "/metrics",
+    "/health",
+];
 
 /// All services, for one port.
 pub(crate) fn routes(store: &Store) -> Routes {
@@ -72,6 +83,13 @@ pub(crate) fn routes(store: &Store) -> Routes {
         .add_service(MaintenanceServer::new(service));
     let (others, store) = (Routes::from(monitoring::routes(others, store)), store.clone());
     Routes::new(move |request| {
+        let replica = &store.inner.replica;
+        if replica.is_tie_breaker(replica.id()) && !SERVED_BY_TIE_BREAKER.contains(&request.uri().path()) {
+            // etcd's clients try another endpoint after this code.
+            let refusal = Status::unavailable("kontiki: this member is a tie-breaker: use another endpoint");
+            return Box::pin(std::future::ready(refusal.into_http()));
+        }
+
         let Some(call) = Call::begin(request.uri().path(), request.headers()) else { return others.call(request) };
         match call.path().strip_prefix("/etcdserverpb.KV/") {
             Some("Range") => call.answered_by(kv::range(store.clone(), request)),

@@ -67,8 +67,17 @@ impl Cluster {
         tokio::spawn(async move { cluster.join(Some(member)).await });
     }
 
-    /// Adds a new member, and starts it. One that takes another's place tries for as long as it takes.
+    /// Adds a tie-breaker with the next ID, and starts it.
+    pub(crate) async fn add_tie_breaker(&self) {
+        self.join_as(None, true).await;
+    }
+
     async fn join(&self, replaces: Option<Place>) {
+        self.join_as(replaces, false).await;
+    }
+
+    /// Adds a new member, and starts it. One that takes another's place tries for as long as it takes.
+    async fn join_as(&self, replaces: Option<Place>, tie_breaker: bool) {
         let id = self.state.lock().machines.keys().last().copied().unwrap_or_default() + 1;
         self.reserve(id);
         let member = Member {
@@ -77,6 +86,7 @@ impl Cluster {
             peer_urls: vec![peer_url(id)],
             client_urls: vec![client_url(id)],
             learner: true,
+            tie_breaker,
         };
         let options = store::JoinOptions { replaces, feature_level: Some(store::command::FEATURE_LEVEL) };
         let deadline = Instant::now() + TIMEOUT;

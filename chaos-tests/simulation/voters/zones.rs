@@ -8,8 +8,8 @@ use crate::{
     timing::{at_most, term},
 };
 
-const ZONES: [char; 3] = ['a', 'b', 'c'];
-const FAR_AWAY: Sickness = Sickness::Links(Flaw::Distant { round_trip: Duration::from_millis(40) });
+pub(super) const ZONES: [char; 3] = ['a', 'b', 'c'];
+pub(super) const FAR_AWAY: Sickness = Sickness::Links(Flaw::Distant { round_trip: Duration::from_millis(40) });
 
 fn survives_any_zone(cluster: &Cluster, voters: &BTreeSet<Place>) -> bool {
     let in_zone = |zone| cluster.in_zone(zone).iter().filter(|place| voters.contains(place)).count();
@@ -17,7 +17,7 @@ fn survives_any_zone(cluster: &Cluster, voters: &BTreeSet<Place>) -> bool {
 }
 
 /// Cuts the power of these members, and checks that a write succeeds within a second.
-async fn lose(cluster: &Cluster, places: &[Place], key: &str) -> Result<(), String> {
+pub(super) async fn lose(cluster: &Cluster, places: &[Place], key: &str) -> Result<(), String> {
     let began = Instant::now();
     places.iter().for_each(|place| cluster.crash(*place, Crash::Power));
     put(&running(cluster)[0], key).await?;

@@ -81,7 +81,7 @@ impl Fixture {
         run(kubectl.env("HOME", self.dir()).env_remove("KUBECONFIG").env("NO_PROXY", ADDRESS))
     }
 
-    /// The master of this directory and API port has all objects and tokens, and the cluster reaches today's feature level.
+    /// The master of this directory and API port has all objects and tokens, and the cluster leaves the first feature level.
     pub(crate) fn assert_serves(&self, master: &str, port: u16) {
         let admin = format!("--client-certificate={master}/pki/admin.crt --client-key={master}/pki/admin.key");
         let kubectl = |words: &str| self.kubectl(port, &admin, words);
@@ -105,6 +105,9 @@ impl Fixture {
         let created = kubectl(&format!("create secret generic through-{port} --from-literal=password=later"));
         assert!(created.success, "{}", created.all());
 
-        await_output("get --raw /kontiki/v1/upgrade", r#""featureLevel":2"#);
+        eventually_blocking(TIMEOUT, || match kubectl("get --raw /kontiki/v1/upgrade") {
+            said if said.success && !said.out.contains(r#""featureLevel":1"#) => Ok(()),
+            said => Err(format!("{}\n{}", said.all(), self.log())),
+        });
     }
 }

@@ -248,7 +248,9 @@ impl Upgrade {
         self.restart("w1", "agent", program());
         kubectl.ok("run after-the-agent --image=kontiki.io/demo:1");
         kubectl.ok("wait pod/after-the-agent --for=condition=Ready --timeout=60s");
-        await_output(&kubectl, "get clusterstatus cluster -o json", "feature level is 2.");
+        await_output(&kubectl, "get clusterstatus cluster -o json", "although all masters know level 3");
+        self.cluster.kontiki("upgrade", &["--commit"]);
+        await_output(&kubectl, "get clusterstatus cluster -o json", "feature level is 3.");
         assert!(!self.cluster.kontiki("status", &[]).contains("Upgrade:"));
         assert_eq!(containers(&self.cluster), self.containers);
         self.hashes_agree();

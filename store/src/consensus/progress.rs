@@ -34,6 +34,14 @@ impl Replica {
             .collect()
     }
 
+    /// Whether the leader knows that the member's log reaches this index.
+    pub(crate) fn has_replicated(&self, id: u64, index: u64) -> bool {
+        let metrics = self.raft.data_metrics();
+        let data = metrics.borrow_watched();
+        let matched = data.replication.as_ref().and_then(|replication| *replication.get(&id)?);
+        matched.is_some_and(|matched| matched.index >= index)
+    }
+
     /// Whether the leader has heard of the member lately.
     pub(crate) fn is_alive(&self, id: u64) -> bool {
         id == self.id() || self.silence(id).is_some_and(|silence| silence < self.peers.latency.at_least(ALIVE))

@@ -111,6 +111,13 @@ impl Replica {
         self.raft.voter_ids().any(|voter| voter == id)
     }
 
+    /// Whether the latest membership marks this member as a tie-breaker.
+    pub(crate) fn is_tie_breaker(&self, id: u64) -> bool {
+        let metrics = self.raft.server_metrics();
+        let server = metrics.borrow_watched();
+        server.membership_config.membership().get_node(&id).is_some_and(|info| info.tie_breaker)
+    }
+
     /// The configured timing, adjusted to the measured latency.
     pub(crate) fn timing(&self) -> Timing {
         self.peers.latency.timing(self.config.timing)

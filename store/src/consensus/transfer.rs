@@ -1,11 +1,15 @@
 //! Leadership transfer.
 
-use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use openraft::rt::watch::WatchReceiver as _;
 use tokio::time::Instant;
 
-use super::replica::Replica;
+use super::{replica::Replica, role_changes::Transition};
 use crate::error::Error;
 
 /// How long a leader that stops waits for somebody to follow it.
@@ -41,6 +45,14 @@ impl Replica {
         }
     }
 
+    /// Reports why this member steps down, and asks the successor to lead. It does not wait for the result.
+    pub(crate) async fn offer_leadership(&self, successor: u64, reason: &'static str) {
+        self.report_role_change(self.id(), Transition::SteppedDown, reason);
+        if let Err(error) = self.raft.trigger().transfer_leader(successor).await {
+            tracing::debug!(%error, "cannot transfer leadership");
+        }
+    }
+
     /// Leadership is offered to this member, which refuses while it stops.
     pub(crate) fn accepts_leadership(&self) -> Result<(), Error> {
         if self.election.is_retired() {
@@ -50,7 +62,8 @@ impl Replica {
         Ok(())
     }
 
-    /// The voter, other than this member, that has most of the log. Impaired and far ones come last.
+    /// The voter, other than this member, that has most of the log. Impaired and far ones come last. It is never a
+    /// tie-breaker, which would only hand leadership back.
     pub(crate) fn best_successor(&self) -> Option<u64> {
         self.best_successor_but(&BTreeSet::new())
     }
@@ -58,12 +71,12 @@ impl Replica {
     /// The same without some.
     pub(crate) fn best_successor_but(&self, others: &BTreeSet<u64>) -> Option<u64> {
         let may = |voter: &u64| *voter != self.id() && !others.contains(voter);
-        let voters: BTreeSet<u64> = self.raft.voter_ids().filter(may).collect();
+        let voters = self.raft.voter_ids().filter(may).map(|voter| (voter, self.handicap(voter)));
+        let handicaps: BTreeMap<u64, _> = voters.filter(|(_, handicap)| !handicap.is_tie_breaker).collect();
+
         let metrics = self.raft.data_metrics();
         let data = metrics.borrow_watched();
-        let candidates = data.replication.iter().flatten().filter(|(id, _)| voters.contains(id));
-        candidates
-            .max_by_key(|(id, at)| (Reverse(self.health.handicap(**id)), at.map(|at| at.index)))
-            .map(|(id, _)| *id)
+        let candidates = data.replication.iter().flatten().filter(|(id, _)| handicaps.contains_key(id));
+        candidates.max_by_key(|(id, at)| (Reverse(handicaps[*id]), at.map(|at| at.index))).map(|(id, _)| *id)
     }
 }

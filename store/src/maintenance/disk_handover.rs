@@ -6,10 +6,7 @@ use std::{collections::BTreeSet, time::Duration};
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use crate::{
-    consensus::{latency_probe::Probed, role_changes::Transition},
-    membership::Cluster,
-};
+use crate::{consensus::latency_probe::Probed, membership::Cluster};
 
 /// A successor must be so many times faster than the stalled flush.
 const FACTOR: u32 = 4;
@@ -54,10 +51,7 @@ impl DiskHandover {
         self.not_before = Some(Instant::now() + replica.peers.latency.at_least(RETRY));
         let to = format!("{successor:016x}");
         tracing::warn!(?pending, low_on_space = low, to, "disk is stalled or nearly full; transferring leadership");
-        replica.report_role_change(replica.id(), Transition::SteppedDown, "its disk is stalled or nearly full");
-        if let Err(error) = replica.raft.trigger().transfer_leader(successor).await {
-            tracing::debug!(%error, "cannot transfer leadership");
-        }
+        replica.offer_leadership(successor, "its disk is stalled or nearly full").await;
     }
 }
 

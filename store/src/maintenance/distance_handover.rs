@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::{consensus::role_changes::Transition, membership::Cluster};
+use crate::membership::Cluster;
 
 /// A leader must be far for so long without a break. A short burst of load looks like distance.
 const FAR_FOR: Duration = Duration::from_secs(30);
@@ -22,7 +22,7 @@ pub(super) struct DistanceHandover {
 impl DistanceHandover {
     pub(super) async fn look(&mut self, cluster: &Cluster, term: u64) {
         let replica = &cluster.replica;
-        let is_far = replica.health.handicap(replica.id()).is_far;
+        let is_far = replica.handicap(replica.id()).is_far;
         let since = self.far.filter(|(seen, _)| *seen == term).map_or_else(Instant::now, |(_, since)| since);
         self.far = is_far.then_some((term, since));
         if !is_far || since.elapsed() < FAR_FOR || replica.election.since_transfer().is_some_and(|it| it < HOLD) {
@@ -32,16 +32,13 @@ impl DistanceHandover {
         // One that is low on space would hand leadership back.
         let low_on_space = cluster.space.reports();
         let is_unsuited = |id: &u64| {
-            let handicap = replica.health.handicap(*id);
+            let handicap = replica.handicap(*id);
             handicap.is_far || handicap.is_impaired || !replica.is_alive(*id) || low_on_space.get(id) == Some(&true)
         };
         let unsuited = replica.raft.voter_ids().filter(is_unsuited).collect();
         let Some(successor) = replica.best_successor_but(&unsuited) else { return };
 
         self.far = None;
-        replica.report_role_change(replica.id(), Transition::SteppedDown, "another voter is much nearer to a quorum");
-        if let Err(error) = replica.raft.trigger().transfer_leader(successor).await {
-            tracing::debug!(%error, "cannot transfer leadership");
-        }
+        replica.offer_leadership(successor, "another voter is much nearer to a quorum").await;
     }
 }

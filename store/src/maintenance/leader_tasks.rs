@@ -18,7 +18,7 @@ use crate::{
     error::Error,
     maintenance::{
         alarms::StateChecks, disk_handover::DiskHandover, distance_handover::DistanceHandover,
-        health_history::HealthHistory,
+        health_history::HealthHistory, tie_breaker_handover::TieBreakerHandover,
     },
     membership::Cluster,
     state_machine::lease::{FixedLeases, LeaseClock},
@@ -47,6 +47,7 @@ pub(crate) async fn run(cluster: Weak<Cluster>) {
     let mut fixed = FixedLeases::default();
     let mut disk = DiskHandover::default();
     let mut distance = DistanceHandover::default();
+    let mut tie_breaker = TieBreakerHandover::default();
     loop {
         ticks.tick().await;
         let Some(cluster) = cluster.upgrade() else { return };
@@ -72,6 +73,7 @@ pub(crate) async fn run(cluster: Weak<Cluster>) {
             }
             continue;
         }
+        tie_breaker.look(&cluster.replica).await;
         expire_leases(&cluster, leadership.term, &fixed, &mut revocations);
         checks.look(&cluster);
         finish_change(&cluster, &mut changing_since).await;

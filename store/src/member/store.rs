@@ -18,7 +18,10 @@ use proto::{
 use tokio::sync::watch;
 
 use crate::{
-    command::{FIRST_FEATURE_LEVEL, is_brief_txn, is_read_only, is_serializable, validate_range, validate_txn},
+    command::{
+        FIRST_FEATURE_LEVEL, TIE_BREAKER_LEVEL, is_brief_txn, is_read_only, is_serializable, validate_range,
+        validate_txn,
+    },
     config::{Config, Owner, Tls},
     consensus::{
         divergence::WritesInDoubt,
@@ -315,13 +318,18 @@ impl Store {
         client_urls: Vec<String>,
     ) -> Result<(), Error> {
         let options = JoinOptions { replaces: None, feature_level: Some(self.inner.replica.features.level) };
-        self.member_join(Member { id, name, peer_urls, client_urls, learner: true }, options).await
+        self.member_join(Member { id, name, peer_urls, client_urls, learner: true, tie_breaker: false }, options).await
     }
 
     /// Adds a member that states its own feature level. One below the [cluster's level](Store::feature_level) is refused.
     pub async fn member_join(&self, member: Member, options: JoinOptions) -> Result<(), Error> {
-        let Member { id, name, peer_urls, client_urls, .. } = member;
-        let info = MemberInfo { name, peer_urls, client_urls, replaces: options.replaces, feature_level: None };
+        let Member { id, name, peer_urls, client_urls, tie_breaker, .. } = member;
+        if tie_breaker {
+            self.require_feature_level(TIE_BREAKER_LEVEL).await?;
+        }
+
+        let replaces = options.replaces;
+        let info = MemberInfo { name, peer_urls, client_urls, replaces, feature_level: None, tie_breaker };
         let info = info.at_feature_level(options.feature_level.unwrap_or(FIRST_FEATURE_LEVEL));
         self.change_members(Request::Add { id, info }).await
     }

@@ -54,11 +54,19 @@ pub(crate) struct MemberInfo {
     /// Absent at the first level, whose members neither write nor keep it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) feature_level: Option<u32>,
+    /// See [`crate::Member::tie_breaker`]. It never changes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) tie_breaker: bool,
 }
 
 impl MemberInfo {
     pub(crate) fn feature_level(&self) -> u32 {
         self.feature_level.unwrap_or(FIRST_FEATURE_LEVEL)
+    }
+
+    /// This record with another one's name and URLs, which are all that a member may change about itself.
+    pub(crate) fn with_address_of(self, Self { name, peer_urls, client_urls, .. }: Self) -> Self {
+        Self { name, peer_urls, client_urls, ..self }
     }
 
     pub(crate) fn at_feature_level(self, level: u32) -> Self {

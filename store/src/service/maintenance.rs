@@ -74,6 +74,9 @@ impl Maintenance for Service {
         super::tell(&mut response, LOG_END, &format!("{term}/{index}"));
         super::tell(&mut response, super::IMPAIRMENTS, &serde_json::json!(self.store.impairments()));
         super::tell(&mut response, super::ZONES, &serde_json::json!(self.store.zones()));
+        let tie_breakers = self.store.members().into_iter().filter(|member| member.tie_breaker);
+        let tie_breakers = Vec::from_iter(tie_breakers.map(|member| member.id));
+        super::tell(&mut response, super::TIE_BREAKERS, &serde_json::json!(tie_breakers));
         Ok(response)
     }
 

@@ -65,7 +65,7 @@ fn build(level: u32) -> Features {
 
 fn member(id: u64) -> Member {
     let urls = vec![format!("https://m{id}")];
-    Member { id, name: format!("m{id}"), peer_urls: urls.clone(), client_urls: urls, learner: true }
+    Member { id, name: format!("m{id}"), peer_urls: urls.clone(), client_urls: urls, learner: true, tie_breaker: false }
 }
 
 async fn put(store: &Store, key: &'static str) -> Result<(), Error> {
@@ -247,6 +247,20 @@ async fn a_member_below_the_clusters_level_neither_joins_nor_restarts() {
     assert!(cluster.start(3, Start::Restart, 1).await.unwrap_err().to_string().contains(&format!("m3 {too_old}")));
     cluster.start(3, Start::Restart, 2).await.unwrap();
     put(&cluster.members[&3], "new").await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tie_breaker_joins_only_from_its_feature_level_on() {
+    for (level, is_admitted) in [(2, false), (3, true)] {
+        let cluster = Cluster::three(level).await;
+        cluster.until_level(level).await;
+
+        let options = JoinOptions { feature_level: Some(3), ..JoinOptions::default() };
+        let joined = cluster.members[&2].member_join(Member { tie_breaker: true, ..member(4) }, options).await;
+
+        assert_eq!(joined.is_ok(), is_admitted, "{joined:?}");
+        assert_eq!(cluster.members[&2].members().iter().any(|member| member.tie_breaker), is_admitted);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -437,6 +437,7 @@ async fn a_member_that_lost_its_data_takes_its_own_place() {
         peer_urls: vec![url.clone()],
         client_urls: vec![url.clone()],
         learner,
+        tie_breaker: false,
     };
     let options = store::JoinOptions { replaces: Some(previous), feature_level: Some(store::command::FEATURE_LEVEL) };
     let refused = cluster.store(leader).member_join(member(9, true), options).await;

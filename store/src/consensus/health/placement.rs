@@ -16,6 +16,7 @@ const FAR: Duration = Duration::from_millis(10);
 /// What speaks against a member as the leader. Every choice of a leader prefers the smallest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Handicap {
+    pub(crate) is_tie_breaker: bool,
     pub(crate) is_impaired: bool,
     pub(crate) is_far: bool,
 }
@@ -37,14 +38,14 @@ impl Health {
     pub(crate) fn set_zone(&self, zone: &str) {
         self.state.lock().own.zone = Some(zone.to_owned());
     }
-
-    pub(crate) fn handicap(&self, id: u64) -> Handicap {
-        let is_impaired = !self.is_fit(id);
-        Handicap { is_impaired, is_far: self.state.lock().far.contains(&id) }
-    }
 }
 
 impl Replica {
+    pub(crate) fn handicap(&self, id: u64) -> Handicap {
+        let is_far = self.health.state.lock().far.contains(&id);
+        Handicap { is_tie_breaker: self.is_tie_breaker(id), is_impaired: !self.health.is_fit(id), is_far }
+    }
+
     /// The members that have a zone, as they last reported it.
     pub(crate) fn zones(&self) -> BTreeMap<u64, String> {
         let state = self.health.state.lock();
@@ -56,7 +57,7 @@ impl Replica {
     /// The voters in the order in which they should try to lead.
     pub(crate) fn voters_by_handicap(&self) -> Vec<u64> {
         let mut voters: Vec<u64> = self.raft.voter_ids().collect();
-        voters.sort_by_cached_key(|id| self.health.handicap(*id));
+        voters.sort_by_cached_key(|id| self.handicap(*id));
         voters
     }
 }

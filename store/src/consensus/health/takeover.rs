@@ -77,7 +77,8 @@ impl Takeover {
             // This member's own link to the other end may be no better.
             return false;
         }
-        let mut fit = (0..).zip(replica.voters_by_handicap().into_iter().filter(|id| health.is_fit(*id)));
+        let is_fit = |id: &u64| health.is_fit(*id) && !replica.is_tie_breaker(*id);
+        let mut fit = (0..).zip(replica.voters_by_handicap().into_iter().filter(is_fit));
         let Some((rank, _)) = fit.find(|(_, id)| *id == replica.id()) else { return false };
         let wait = if verdict.is_some() { Duration::ZERO } else { LINK_WAIT };
         let is_able = !replica.election.is_retired() && !replica.lags_on_its_disk();
