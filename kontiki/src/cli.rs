@@ -242,6 +242,14 @@ fn lacks_cluster(matches: &clap::ArgMatches) -> bool {
     has("dir") && !has("via") && chaos.value_source("dir") == Some(clap::parser::ValueSource::DefaultValue)
 }
 
+fn run_master(mut args: ServerArgs) -> Result<()> {
+    if args.tie_breaker {
+        crate::install::tie_breaker::check_process(&args)?;
+    }
+    args.backup.saved_flags = crate::install::shared_flags::of_this_master(&args)?;
+    kontiki_master::run(args)
+}
+
 /// Does it; false when it was done and showed that a promise is broken.
 fn run(command: Command) -> Result<bool> {
     let print = |text: &str| {
@@ -275,10 +283,7 @@ fn run(command: Command) -> Result<bool> {
         Command::Upgrade(args) => block_on(upgrade::run(&args, &mut say)),
         Command::DescribeBinary => serde_json::to_string(&Description::own()).map(|it| say(&it)).map_err(Into::into),
         Command::DescribeBuild => print(if crate::profile::IS_QUICK { "quick" } else { "optimised" }),
-        Command::Server(mut args) => {
-            args.backup.saved_flags = crate::install::shared_flags::of_this_master(&args)?;
-            kontiki_master::run(*args)
-        }
+        Command::Server(args) => run_master(*args),
         Command::Image(args) => image::run(&args, &mut say),
         Command::NodeDns => node_agent_network::dns::process::run().map_err(Into::into),
         Command::NodeWireguard { device, socket } => {

@@ -35,6 +35,7 @@ mod readiness;
 mod restore;
 mod services;
 pub(crate) mod shared_flags;
+pub(crate) mod tie_breaker;
 pub(crate) mod uninstall;
 
 use plan::Plan;
@@ -197,7 +198,8 @@ impl Installation<'_> {
         let master = Master::load(&args.dir)?.context("the master's identity is gone")?;
         let verb = self.start(Service::Server, &args.dir, &[], say).await?;
         readiness::master(self.manager, args, &master, say).await?;
-        say(&format!("Master {} {verb} ready", master.name));
+        let kind = if master.tie_breaker { "Tie-breaker" } else { "Master" };
+        say(&format!("{kind} {} {verb} ready", master.name));
         Ok(())
     }
 

@@ -95,6 +95,7 @@ mod smoke;
 mod stateful_set;
 mod stored_master;
 mod streaming;
+mod tie_breaker;
 mod traffic;
 mod up_and_down;
 mod upgrade_command;

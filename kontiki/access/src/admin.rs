@@ -40,6 +40,7 @@ impl MasterDir {
     /// `None` if the directory holds no master.
     pub fn load(dir: &Path) -> Result<Option<Self>> {
         let Some(master) = Master::load(dir)? else { return Ok(None) };
+        master.require_keys()?;
         Ok(Some(Self { dir: dir.to_owned(), master, keys: Keys::load(&dir.join("pki"))? }))
     }
 

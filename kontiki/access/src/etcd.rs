@@ -1,12 +1,16 @@
 //! A client for the masters' etcd port, used by the store's maintenance commands.
 
-use std::{collections::BTreeMap, path::Path, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+    time::Duration,
+};
 
 use anyhow::{Context as _, Result};
 use futures_util::future::{join_all, try_join};
 use hyper_util::{client::legacy::connect::HttpConnector, rt::TokioIo};
 use kontiki_host::files::PathContext as _;
-use kontiki_pki::Pair;
+use kontiki_pki::{Pair, tie_breaker::Grant};
 use proto::etcdserverpb::{
     Member, MemberListRequest, MemberRemoveRequest, StatusRequest, StatusResponse, cluster_client::ClusterClient,
     kv_client::KvClient, maintenance_client::MaintenanceClient,
@@ -35,6 +39,8 @@ pub(crate) struct Reply {
     pub(crate) impairments: Vec<Impairment>,
     /// The members' zones, as far as it knows them.
     pub(crate) zones: BTreeMap<u64, String>,
+    /// The IDs of the members that are tie-breakers.
+    pub(crate) tie_breakers: BTreeSet<u64>,
 }
 
 /// What a client of the etcd port shows and trusts.
@@ -55,6 +61,12 @@ impl Access {
         let path = folder.join("ca.crt");
         let authority = std::fs::read_to_string(&path).cannot("read", &path)?;
         Ok(Self { authority, identity: Pair::load(folder, "client")? })
+    }
+
+    /// The access of the tie-breaker in this directory, by its certificate as a member.
+    pub fn of_tie_breaker(dir: &Path) -> Result<Self> {
+        let grant = Grant::load(dir)?;
+        Ok(Self { identity: grant.store_identity(dir)?, authority: grant.store_authorities })
     }
 
     /// Writes what [`Access::load`] reads.
@@ -125,10 +137,18 @@ impl Access {
         let version = said(store::VERSION).unwrap_or_else(|| "-".to_owned());
         let fsync_p99_micros = said(store::FSYNC_P99_MICROS).and_then(|micros| micros.parse().ok());
         let zones = said(store::ZONES).map_or(Ok(BTreeMap::new()), |it| serde_json::from_str(&it))?;
+        let tie_breakers = said(store::TIE_BREAKERS).map_or(Ok(BTreeSet::new()), |it| serde_json::from_str(&it))?;
         let impaired: Vec<Value> = said(store::IMPAIRMENTS).map_or(Ok(Vec::new()), |it| serde_json::from_str(&it))?;
         // A later release may know more symptoms.
         let impairments = impaired.into_iter().filter_map(|it| serde_json::from_value(it).ok()).collect();
-        Ok(Reply { status: response.into_inner(), version, fsync_p99_micros, impairments, zones })
+        Ok(Reply { status: response.into_inner(), version, fsync_p99_micros, impairments, zones, tie_breakers })
+    }
+
+    /// The members that serve the API, as this master knows them: all but a tie-breaker.
+    pub async fn serving_members(&self, url: &str) -> Result<Vec<Member>> {
+        let (mut members, reply) = try_join(self.members(url, false), self.status_in_full(url)).await?;
+        members.retain(|member| !reply.tie_breakers.contains(&member.id));
+        Ok(members)
     }
 
     /// The last entry of a master's log, committed or not.

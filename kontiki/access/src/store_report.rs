@@ -57,6 +57,9 @@ pub struct MemberReport {
     pub address: String,
     /// False for a learner.
     pub voter: bool,
+    /// Whether it is a tie-breaker, which has no API port.
+    #[serde(default)]
+    pub tie_breaker: bool,
     /// Its zone, if it has one that a responding master knows.
     pub zone: Option<String>,
     /// Its role in the Raft group.
@@ -143,6 +146,7 @@ impl MemberReport {
             name: member.name.clone(),
             address: member.client_urls.first().map_or_default(|url| host(url)),
             voter: !member.is_learner,
+            tie_breaker: false,
             zone: reply.and_then(|reply| reply.zones.get(&member.id).cloned()),
             role,
             version: reply.map(|reply| reply.version.clone()),
@@ -225,6 +229,7 @@ impl StoreReport {
 
         let describe = |member: &Member| {
             let mut report = MemberReport::new(member, reply_of(member), newest);
+            report.tie_breaker = replies.iter().any(|reply| reply.tie_breakers.contains(&member.id));
             if report.role == Role::Silent {
                 report.zone = replies.iter().find_map(|reply| reply.zones.get(&member.id).cloned());
             }
@@ -262,7 +267,7 @@ impl StoreReport {
             |member: &MemberReport| configured.iter().find(|(id, _)| *id == member.id).map(|(_, address)| *address);
         self.api_vip = self.members.iter().find(|member| member.role == Role::Leader).and_then(of);
         let Some(expected) = self.api_vip.or_else(|| self.members.iter().find_map(of)) else { return };
-        let others = self.members.iter().filter(|member| of(member) != Some(expected));
+        let others = self.members.iter().filter(|member| !member.tie_breaker && of(member) != Some(expected));
         self.without_api_vip = others.map(|member| member.name.clone()).collect();
         if !self.without_api_vip.is_empty() {
             self.warnings.push(format!(

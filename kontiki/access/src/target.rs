@@ -18,6 +18,7 @@ pub struct Target {
 impl Target {
     /// The cluster of this master, as it knows itself.
     pub fn of_master(dir: &Path, master: &Master) -> Result<Self> {
+        master.require_keys()?;
         let pki = dir.join("pki");
         let authority = Pair::load(&pki, "store-ca")?.cert;
         let access = etcd::Access { authority, identity: Pair::load(&pki, "etcd-client")? };

@@ -107,7 +107,7 @@ fn subject(args: &KubeconfigArgs) -> Result<(String, Vec<String>)> {
     Ok((user.clone(), args.groups.clone()))
 }
 
-/// The name and API URL of every member. One that is down has no record, and is taken to use this master's port.
+/// The name and API URL of every master that serves. One that is down has no record, and is taken to use this master's port.
 async fn masters(admin: &Admin) -> Result<Vec<(String, String)>> {
     #[derive(Deserialize)]
     struct Record {
@@ -118,7 +118,7 @@ async fn masters(admin: &Admin) -> Result<Vec<(String, String)>> {
     }
     let own = &admin.via.master;
     let mut masters: BTreeMap<SocketAddr, String> = BTreeMap::new();
-    for member in admin.access.members(&admin.url(), false).await? {
+    for member in admin.access.serving_members(&admin.url()).await? {
         let address = member.client_urls.first().and_then(|url| host_and_port(url).ok()?.0.parse::<IpAddr>().ok());
         masters.extend(address.map(|address| (SocketAddr::new(address, own.ports.api), member.name)));
     }

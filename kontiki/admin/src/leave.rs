@@ -5,7 +5,11 @@
 //! masters this data may be the only copy. So nothing is deleted until a quorum lists the members without this one, and another
 //! master has served a request, which it cannot do without the keys.
 
-use std::{fs, net::SocketAddr, path::Path, time::Duration};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use client::control_plane::LABEL;
@@ -18,6 +22,7 @@ use kontiki_host::{
 use kontiki_pki::{
     Pair,
     identity::Master,
+    keys::Keys,
     records::{self, MASTERS},
 };
 use kube::{
@@ -55,7 +60,7 @@ pub async fn run(dir: &Path) -> Result<String> {
     };
     membership.end(&stop).await?;
 
-    let name = &membership.own.master.name;
+    let name = &membership.master.name;
     let cleaned = stop.run_until_cancelled(membership.clean_up()).await.unwrap_or_else(|| bail!("interrupted"));
     cleaned.with_context(|| format!("{name} has left, but still has the cluster's keys: repeat this command"))?;
 
@@ -69,8 +74,9 @@ pub async fn run(dir: &Path) -> Result<String> {
 
 /// The members of a cluster that has other masters than the one of a directory, as a quorum lists them.
 pub struct Membership {
+    dir: PathBuf,
     /// The master of that directory, which may be no member any more.
-    pub own: MasterDir,
+    pub master: Master,
     access: etcd::Access,
     /// The etcd port that has responded.
     url: String,
@@ -80,14 +86,18 @@ pub struct Membership {
 impl Membership {
     /// Asks the master of this directory, or else the others that it knows. `None` for the only master, running or not.
     pub async fn read(dir: &Path) -> Result<Option<Self>> {
-        let own = MasterDir::load(dir)?
-            .with_context(|| format!("{} holds no master: run this on one, with its --dir", dir.display()))?;
-        let access = own.etcd_access()?;
-        let others = kontiki_master::other_stores(dir, &own.master);
+        let no_master = || format!("{} holds no master: run this on one, with its --dir", dir.display());
+        let master = Master::load(dir)?.with_context(no_master)?;
+        let access = if master.tie_breaker {
+            etcd::Access::of_tie_breaker(dir)?
+        } else {
+            MasterDir::load(dir)?.with_context(no_master)?.etcd_access()?
+        };
+        let others = kontiki_master::other_stores(dir, &master);
 
-        for url in [own.master.url(own.master.ports.client)].into_iter().chain(others.clone()) {
-            if let Ok(members) = members_at(&access, &url, &own.master).await {
-                let membership = Self { own, access, url, members };
+        for url in [master.url(master.ports.client)].into_iter().chain(others.clone()) {
+            if let Ok(members) = members_at(&access, &url, &master).await {
+                let membership = Self { dir: dir.to_owned(), master, access, url, members };
                 let has_others = membership.others().next().is_some();
                 return Ok(has_others.then_some(membership));
             }
@@ -101,12 +111,12 @@ impl Membership {
     }
 
     fn others(&self) -> impl Iterator<Item = &Member> {
-        self.members.iter().filter(|member| member.id != self.own.master.member_id)
+        self.members.iter().filter(|member| member.id != self.master.member_id)
     }
 
     /// Marks the directory, and removes its master from the cluster if it is a member. Its process then exits by itself.
     pub async fn end(&self, stop: &CancellationToken) -> Result<()> {
-        let MasterDir { dir, master, .. } = &self.own;
+        let Self { dir, master, .. } = self;
         leaving::request(dir)?;
         if !is_member(master, &self.members) {
             return Ok(());
@@ -122,43 +132,46 @@ impl Membership {
 
     /// Takes the role from the master's Node, and deletes the keys and the data once the cluster works without them.
     async fn clean_up(&self) -> Result<()> {
-        let MasterDir { dir, master, .. } = &self.own;
+        let Self { dir, master, .. } = self;
         let _lock = retry(async || files::lock(dir)).await.context("its process has not exited: stop it")?;
         let is_same = Master::load(dir)?.is_some_and(|now| now.member_id == master.member_id);
         ensure!(is_same, "it has rejoined meanwhile");
 
         let servers = retry(async || self.remaining_apis().await).await?;
-        let remove_role = async || timeout(REQUEST_TIMEOUT, self.remove_node_role(servers.clone())).await?;
-        retry(remove_role).await.context("no other master serves the API")?;
+        // A tie-breaker has no Node, and no key that the others could lack.
+        if !master.tie_breaker {
+            let remove_role = async || timeout(REQUEST_TIMEOUT, self.remove_node_role(servers.clone())).await?;
+            retry(remove_role).await.context("no other master serves the API")?;
+        }
         delete_keys_and_data(dir)
     }
 
     /// The URLs of the other masters' API servers, from one whose quorum confirms that this master is no member.
     async fn remaining_apis(&self) -> Result<Vec<String>> {
-        let master = &self.own.master;
-        let own = SocketAddr::new(master.address, master.ports.api);
+        let master = &self.master;
 
         for url in self.others().flat_map(|member| &member.client_urls) {
             let Ok(members) = members_at(&self.access, url, master).await else { continue };
             ensure!(!is_member(master, &members), "the cluster still lists it as a member");
 
-            let rows = self.access.kv(url)?.range(records::all(MASTERS)).await?.into_inner().kvs;
-            let mut addresses = records::api_addresses(&rows, own)?;
-            addresses.retain(|address| *address != own.to_string());
-            ensure!(!addresses.is_empty(), "no other master has published its address");
-            return Ok(addresses.iter().map(|address| format!("https://{address}")).collect());
+            // A tie-breaker refuses this.
+            let Ok(rows) = self.access.kv(url)?.range(records::all(MASTERS)).await else { continue };
+            let urls = master.other_api_urls(&rows.into_inner().kvs)?;
+            ensure!(!urls.is_empty(), "no other master has published its address");
+            return Ok(urls);
         }
         bail!("no other master responds with a quorum")
     }
 
     async fn remove_node_role(&self, servers: Vec<String>) -> Result<()> {
-        let MasterDir { dir, master, keys } = &self.own;
-        let identity = Some(Pair::load(&dir.join("pki"), "admin")?);
-        let access = ApiAccess { servers, authority: keys.cluster_bundle(), identity, token: None, plugin: None };
+        let pki = self.dir.join("pki");
+        let identity = Some(Pair::load(&pki, "admin")?);
+        let access =
+            ApiAccess { servers, authority: Keys::load(&pki)?.cluster_bundle(), identity, token: None, plugin: None };
         let nodes: Api<Node> = Api::all(access.client("kontiki-leave").await?);
 
         let patch = Patch::Merge(json!({ "metadata": { "labels": { LABEL: null } } }));
-        match nodes.patch(&master.name, &PatchParams::default(), &patch).await {
+        match nodes.patch(&self.master.name, &PatchParams::default(), &patch).await {
             // A master need not have a Node.
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
             patched => Ok(patched.map(drop)?),
@@ -202,7 +215,7 @@ fn delete_keys_and_data(dir: &Path) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use kontiki_access::peers::{self, Peers};
-    use kontiki_pki::{Authorities, identity, keys::Keys};
+    use kontiki_pki::{Authorities, identity};
 
     use super::*;
 

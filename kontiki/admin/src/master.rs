@@ -86,9 +86,10 @@ async fn remove(chosen: &Chosen, force: bool) -> Result<String> {
 
     let remaining = members.iter().filter(|other| other.id != member.id);
     let remaining = Vec::from_iter(remaining.map(|other| printable(&other.name)));
+    let kept = if member.tie_breaker { "a key for the store" } else { "the cluster's keys" };
     Ok(format!(
         "Removed {name}. The masters are {}.\n\
-         Its machine still has the cluster's keys: run `kontiki leave` there, or see `kontiki rotate --help`.",
+         Its machine still has {kept}: run `kontiki leave` there, or see `kontiki rotate --help`.",
         listed(&remaining)
     ))
 }
@@ -97,6 +98,7 @@ async fn lead(chosen: &Chosen) -> Result<String> {
     let cluster = Cluster::read(&chosen.target).await?;
     let member = find(&cluster.group.store.members, &chosen.name, |member| member.role != Role::Silent)?;
     let name = printable(&member.name);
+    ensure!(!member.tie_breaker, "{name} is a tie-breaker, which runs no controllers: choose another voter");
     ensure!(member.voter, "{name} is a spare, and only a voter can lead: see `kontiki master list`");
     if let Some(problem) = cluster.group.problem(member) {
         bail!("{}: choose a healthy voter from `kontiki master list`", printable(&problem));

@@ -47,6 +47,7 @@ pub async fn run(args: &RecoverArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     let _lock = files::lock(dir).context("stop the master before a recovery")?;
     finish(dir)?;
     let master = Master::load(dir)?.with_context(|| format!("{} holds no master", dir.display()))?;
+    master.require_keys()?;
     let owner = Owner { cluster_id: master.settings.cluster_id, member_id: master.member_id };
     let stopped = restore::of_stopped_member(&dir.join("data"), owner).await?;
     let survey = Survey::make(dir, &master, &stopped).await?;
@@ -147,6 +148,13 @@ impl<'a> Survey<'a> {
             };
             text.push_str(&format!("{} ({role}, {}) {state}.\n", member.name, member.client_urls.join(", ")));
         }
+        if let Some(Other { member, .. }) = self.further_along().find(|other| other.member.tie_breaker) {
+            text.push_str(&format!(
+                "The tie-breaker {} has more of the log, and no recovery can run there. To keep its writes, restore a snapshot \
+                 of it instead: see docs/how-to/masters.md#a-tie-breaker.\n",
+                member.name
+            ));
+        }
         text.push_str(&format!(
             "A recovery makes {} the only master of a new group. Writes that it does not have are lost \
              permanently; the other masters are refused, and must rejoin with a token.",
@@ -155,9 +163,14 @@ impl<'a> Survey<'a> {
         text
     }
 
+    /// The members with a more recent log. As in an election, a longer log of an earlier term ends with entries that were never
+    /// committed.
+    fn further_along(&self) -> impl Iterator<Item = &Other<'a>> {
+        self.others.iter().filter(|other| other.log_end > Some(self.contents.position))
+    }
+
     /// Refuses what would lose more than is lost already.
     fn check(&self) -> Result<()> {
-        let contents = self.contents;
         if let Some(Other { member, .. }) = self.others.iter().find(|other| other.has_quorum) {
             bail!("{} answers with a quorum: start this master, there is nothing to recover", member.name);
         }
@@ -170,9 +183,7 @@ impl<'a> Survey<'a> {
             reachable < voters / 2 + 1,
             "{reachable} of {voters} voters are reachable, which is a quorum: start this master instead"
         );
-        // As in an election: a longer log of an earlier term ends with entries that were never committed.
-        let has_more = |other: &&Other<'_>| other.log_end > Some(contents.position);
-        if let Some(Other { member, .. }) = self.others.iter().find(has_more) {
+        if let Some(Other { member, .. }) = self.further_along().find(|other| !other.member.tie_breaker) {
             bail!("{} has more of the log than this master: stop it, and recover there", member.name);
         }
         Ok(())
@@ -226,11 +237,19 @@ mod tests {
     #[test]
     fn the_survivor_with_the_later_term_has_more_however_long_the_logs_are() {
         let master = Master::sample();
-        let member = |id| Member { id, name: format!("m{id}"), peer_urls: vec![], client_urls: vec![], learner: false };
+        let member = |id| Member {
+            id,
+            name: format!("m{id}"),
+            peer_urls: vec![],
+            client_urls: vec![],
+            learner: false,
+            tie_breaker: id == 4,
+        };
         let contents = Contents { members: (1..=5).map(member).collect(), ..contents() };
-        for (term, index, has_more) in [(3, 40, false), (3, 41, true), (4, 30, true), (2, 50, false)] {
-            let other =
-                Other { member: &contents.members[4], log_end: Some(Position { term, index }), has_quorum: false };
+        let cases = [(5, 3, 40, false), (5, 3, 41, true), (5, 4, 30, true), (5, 2, 50, false), (4, 4, 50, true)];
+        for (id, term, index, has_more) in cases {
+            let member = &contents.members[id - 1];
+            let other = Other { member, log_end: Some(Position { term, index }), has_quorum: false };
             let survey = Survey {
                 master: &master,
                 contents: &contents,
@@ -239,7 +258,8 @@ mod tests {
                 others: vec![other],
                 voters: (1..=5).collect(),
             };
-            assert_eq!(survey.check().is_err(), has_more, "term {term}, index {index}");
+            assert_eq!(survey.check().is_err(), has_more && !member.tie_breaker, "term {term}, index {index}");
+            assert_eq!(survey.text().contains("The tie-breaker m4 has more"), member.tie_breaker);
         }
     }
 

@@ -502,6 +502,7 @@ mod tests {
             peer_urls: vec![format!("https://{host}:2380")],
             client_urls: Vec::new(),
             learner: false,
+            tie_breaker: false,
         });
         for (count, address, name) in
             [(2, "10.0.0.1", Some("m1")), (2, "fd00::2", Some("m2")), (2, "10.0.0.3", None), (1, "10.0.0.1", None)]

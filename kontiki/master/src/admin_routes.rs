@@ -192,6 +192,7 @@ fn own_report(store: &Store) -> StoreReport {
             address: member.client_urls.first().map_or_default(|url| store_report::host(url)),
             name: member.name,
             voter: !member.learner,
+            tie_breaker: member.tie_breaker,
             zone: zones.get(&member.id).cloned(),
             role: if is_own { role } else { Role::Silent },
             version: is_own.then(|| own.version.to_owned()),

@@ -8,13 +8,14 @@ use std::{
 
 use anyhow::{Result, anyhow, ensure};
 use apimachinery::names;
-use clap::Args;
+use clap::{ArgAction, Args};
 use client::built_in::Disabled;
 use kontiki_api::node_loss::MISSED_AFTER;
 use kontiki_host::{
     clock_offset,
     flags::{self, API_PORT, with_port},
 };
+use kontiki_pki::identity::Ports;
 
 pub(crate) use self::auth_and_audit::{AuditArgs, AuthenticationArgs};
 pub use self::backups::{BackupArgs, BucketArgs, SavedFlags};
@@ -57,6 +58,10 @@ pub struct ServerArgs {
     /// The join token, or @FILE to read it from a file
     #[arg(long, env = "KONTIKI_TOKEN", hide_env_values = true)]
     pub token: Option<String>,
+    /// Only vote: join as a master that serves no client, runs no pods, and gets none of the cluster's keys
+    #[arg(long, value_name = "BOOL", action = ArgAction::Set, default_value_t = false, hide_default_value = true)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub tie_breaker: bool,
     /// This master's name, address and ports.
     #[command(flatten)]
     pub master: MasterArgs,
@@ -193,6 +198,13 @@ pub struct MasterArgs {
     /// Port for Raft traffic between masters
     #[arg(long, default_value_t = PEER_PORT, value_parser = clap::value_parser!(u16).range(1..))]
     pub peer_port: u16,
+}
+
+impl MasterArgs {
+    /// The ports of a master that is created with these flags.
+    pub fn ports(&self) -> Ports {
+        Ports { api: self.api_port, client: self.client_port, peer: self.peer_port }
+    }
 }
 
 impl Default for MasterArgs {

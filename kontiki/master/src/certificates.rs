@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use apimachinery::clock;
 use kontiki_pki::{
     Authorities, Authority, Leaf, Pair, Signed, Validity, authority_ends, identity::Master, keys::Keys,
-    ranges::first_service_address,
+    ranges::first_service_address, tie_breaker::Grant,
 };
 
 /// `kontiki renew-authorities`: new certificates of the CAs, for the keys that they have.
@@ -102,9 +102,16 @@ fn renew_one(stem: &str, authority: &Authority, leaf: &Leaf, pki: &Path) -> Resu
 
 /// What this member shows to the others and to clients.
 pub(crate) fn store_tls(keys: &Keys, pki: &Path) -> Result<store::Tls> {
-    let Pair { cert, key } = Pair::load(pki, "store")?;
-    let ca_pem = keys.store_bundle();
-    Ok(store::Tls { ca_pem, cert_pem: cert, key_pem: key, clock: clock::system_time })
+    Ok(tls_of(keys.store_bundle(), Pair::load(pki, "store")?))
+}
+
+/// The same for a tie-breaker.
+pub(crate) fn granted_tls(grant: &Grant, dir: &Path) -> Result<store::Tls> {
+    Ok(tls_of(grant.store_authorities.clone(), grant.store_identity(dir)?))
+}
+
+fn tls_of(ca_pem: String, Pair { cert, key }: Pair) -> store::Tls {
+    store::Tls { ca_pem, cert_pem: cert, key_pem: key, clock: clock::system_time }
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use crate::{address, api_vip, args::ServerArgs, creation::check_pool};
 
 /// Finds mistakes before anything is written or joined.
 pub fn check_flags(args: &ServerArgs) -> Result<()> {
+    check_kind(args)?;
     RuntimeConfig::parse(&args.runtime_config).context("--runtime-config")?;
     args.snapshots.schedule(&args.dir)?;
     args.backup.check()?;
@@ -30,6 +31,26 @@ pub fn check_flags(args: &ServerArgs) -> Result<()> {
     Ok(())
 }
 
+/// Whether a master is a tie-breaker is decided when it joins.
+fn check_kind(args: &ServerArgs) -> Result<()> {
+    if args.tie_breaker && args.init {
+        bail!("a tie-breaker cannot create a cluster: use --init on another machine, and --join here");
+    }
+
+    // The start itself reports a damaged identity.
+    let Ok(Some(master)) = Master::load(&args.dir) else { return Ok(()) };
+    let dir = args.dir.display();
+    match (master.tie_breaker, args.tie_breaker) {
+        (true, false) => bail!(
+            "{dir} holds a tie-breaker: add --tie-breaker. To make it a master that serves, run `kontiki leave`, and join again"
+        ),
+        (false, true) => bail!(
+            "{dir} holds a master with the cluster's keys: leave --tie-breaker out, or run `kontiki leave`, and join again with it"
+        ),
+        _ => Ok(()),
+    }
+}
+
 /// Checks the admission plugins, and reads the files that the flags for ACME, OIDC, webhooks and the audit log name.
 pub fn check_access_flags(args: &ServerArgs) -> Result<()> {
     AdmissionOptions::enabling(&args.enable_admission_plugins)?;
@@ -37,4 +58,33 @@ pub fn check_access_flags(args: &ServerArgs) -> Result<()> {
     args.authentication.options()?.map_or(Ok(()), |options| options.check())?;
     args.webhooks.check()?;
     Ok(args.audit.options(&args.dir)?.map_or(Ok(()), |options| options.check())?)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args as _, Command, FromArgMatches as _};
+
+    use super::*;
+
+    #[test]
+    fn a_flag_does_not_change_the_kind_of_a_master() {
+        let dir = tempfile::tempdir().unwrap();
+        let check = |flags: &str| {
+            let line = ["server", "--dir", dir.path().to_str().unwrap()].into_iter().chain(flags.split_whitespace());
+            let command = ServerArgs::augment_args(Command::new("server")).mut_args(|flag| flag.env(None::<&str>));
+            let args = ServerArgs::from_arg_matches(&command.get_matches_from(line)).unwrap();
+            check_kind(&args).err().map_or_default(|error| error.to_string())
+        };
+        assert!(check("--tie-breaker --init").contains("--join"));
+
+        let mut master = Master::sample();
+        master.save(dir.path()).unwrap();
+        assert_eq!(check("--tie-breaker=false"), "");
+        assert!(check("--tie-breaker").contains("kontiki leave"));
+
+        master.tie_breaker = true;
+        master.save(dir.path()).unwrap();
+        assert_eq!(check("--tie-breaker"), "");
+        assert!(check("").contains("kontiki leave"));
+    }
 }

@@ -8,14 +8,14 @@ use kontiki_access::leaving;
 use kontiki_host::{files, machine, networks};
 use kontiki_pki::{
     Authorities,
-    identity::{self, Master, Ports, Settings},
+    identity::{self, Master, Settings},
     join::{
-        self, FOLLOWS_ROTATIONS, MASTER_PATH, MasterRequest, MasterResponse, preview,
+        self, Credentials, FOLLOWS_ROTATIONS, MASTER_PATH, MasterRequest, MasterResponse, SharedKeys, preview,
         token::{self, Role, Token},
     },
     keys::Keys,
     overlaps::{Ranges, free_range},
-    random, ranges,
+    random, ranges, tie_breaker,
 };
 use store::command::FEATURE_LEVEL;
 
@@ -168,14 +168,16 @@ pub(crate) async fn join(args: &ServerArgs, url: &str) -> Result<Master> {
     ensure_empty(&args.dir)?;
     let token = token::from_flag(args.token.as_deref().unwrap_or_default())?;
     let unknown = Settings::default();
-    let master = describe(&args.master, unknown, random::random_id()?, false)?;
+    let mut master = describe(&args.master, unknown, random::random_id()?, false)?;
+    master.tie_breaker = args.tie_breaker;
     preview::check(url, &token, Role::Master, Some(master.address), &[]).await?;
-    let admission = ask_admission(&master, url, &token, None).await?;
+    let admission = ask_admission(&args.dir, &master, url, &token, None).await?;
     accept(&args.dir, master, admission)
 }
 
-/// Asks to be admitted; changes nothing here.
+/// Asks to be admitted. It changes nothing here, except that a new tie-breaker gets its key.
 pub(crate) async fn ask_admission(
+    dir: &Path,
     master: &Master,
     url: &str,
     token: &Token,
@@ -189,6 +191,7 @@ pub(crate) async fn ask_admission(
         client_url: master.url(master.ports.client),
         replaces,
         feature_level: FEATURE_LEVEL,
+        tie_breaker: master.tie_breaker.then(|| tie_breaker::request(dir)).transpose()?,
     };
     let path = format!("{MASTER_PATH}?{FOLLOWS_ROTATIONS}");
     join::client::post(url, &path, token, &request).await
@@ -198,8 +201,17 @@ pub(crate) async fn ask_admission(
 pub(crate) fn accept(dir: &Path, mut master: Master, admission: MasterResponse) -> Result<Master> {
     master.settings = admission.settings;
     master.introduced = admission.members;
-    let keys = Keys { rotation: admission.rotation, ..Keys::new(admission.authorities, admission.service_account_key) };
-    save(dir, &master, &keys, &admission.master_key)?;
+    match admission.credentials {
+        Credentials::Keys(shared) => {
+            let SharedKeys { authorities, service_account_key, master_key, rotation } = *shared;
+            save(dir, &master, &Keys { rotation, authorities, service_account_key }, &master_key)?;
+        }
+        Credentials::Certificates { grant } => {
+            grant.save(dir)?;
+            leaving::forget(dir)?;
+            master.save(dir)?;
+        }
+    }
     tracing::info!(name = master.name, member = format!("{:016x}", master.member_id), "joined");
     Ok(master)
 }
@@ -211,8 +223,11 @@ pub(crate) fn at_address(args: &ServerArgs, mut master: Master, address: IpAddr)
     }
     tracing::info!(former = %master.address, now = %address, "this master's address has changed");
     master.address = address;
-    let pki = args.dir.join("pki");
-    issue_all(&master, &Keys::open(&pki)?, &pki)?;
+    // Members know each other by their IDs, so a tie-breaker can wait for the leader to sign its new address.
+    if !master.tie_breaker {
+        let pki = args.dir.join("pki");
+        issue_all(&master, &Keys::open(&pki)?, &pki)?;
+    }
     master.save(&args.dir)?;
     Ok(master)
 }
@@ -221,8 +236,7 @@ pub(crate) fn at_address(args: &ServerArgs, mut master: Master, address: IpAddr)
 pub fn describe(args: &MasterArgs, settings: Settings, member_id: u64, first: bool) -> Result<Master> {
     let name = machine::name(args.name.as_deref())?;
     let address = args.advertise_address.map_or_else(machine::address, Ok)?;
-    let ports = Ports { api: args.api_port, client: args.client_port, peer: args.peer_port };
-    Ok(Master::new(settings, member_id, name, address, ports, first))
+    Ok(Master::new(settings, member_id, name, address, args.ports(), first))
 }
 
 /// Writes everything a master is; its identity comes last.

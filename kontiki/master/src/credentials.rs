@@ -3,12 +3,12 @@
 
 use std::{collections::BTreeSet, fs, path::PathBuf, sync::Arc, time::Duration};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use apimachinery::clock;
 use apiserver::{DirectDialer, FRONT_PROXY_CLIENT};
 use client::tls::ServerCertificate;
 use jiff::Timestamp;
-use kontiki_api::revocation::{self, Certificate};
+use kontiki_api::revocation::Certificate;
 use kontiki_pki::{
     Authority, Leaf, Pair, Validity,
     identity::Master,
@@ -22,12 +22,15 @@ use tokio::{
     time::{sleep, timeout},
 };
 
+use self::client_filter::ClientFilter;
 use crate::{
     certificates::{self, store_tls},
     first_tokens::first_tokens,
     join::{JoinService, serving_names},
+    last_error::LastError,
 };
 
+pub(crate) mod client_filter;
 mod lifetimes;
 
 /// How often everything is checked when nothing changes in the store.
@@ -62,8 +65,7 @@ struct Progress {
     epoch: Option<u64>,
     /// In the order of [`CLIENTS`].
     clients: Vec<Certificate>,
-    /// The epoch and the revoked keys that the etcd port knows.
-    filtered: Option<(u64, BTreeSet<String>)>,
+    filter: ClientFilter,
 }
 
 impl CredentialManager {
@@ -86,18 +88,22 @@ impl CredentialManager {
         let (key, range_end) = (records::CREDENTIALS.into(), records::prefix_end(records::CREDENTIALS));
         let range = WatchRange { key, range_end, ..WatchRange::default() };
         let mut changes = self.store().watch(range.clone());
-        let mut progress =
-            Progress { valid, failed_at: None, row_revision: 0, epoch: None, clients: Vec::new(), filtered: None };
-        let (mut last_error, mut has_caught_up) = (None, false);
+        let mut progress = Progress {
+            valid,
+            failed_at: None,
+            row_revision: 0,
+            epoch: None,
+            clients: Vec::new(),
+            filter: ClientFilter::default(),
+        };
+        let mut last_error = LastError::default();
+        let mut has_caught_up = false;
         let exported = lifetimes::register(&self.service, valid);
         loop {
             // Revocations count even where the keys cannot be written.
             let filtered = self.filter_etcd_clients(&mut progress);
-            let error = self.update(&mut progress).await.and(filtered).err().map(|error| format!("{error:#}"));
-            if error.is_some() && error != last_error {
-                tracing::warn!(error, "this master's keys and certificates are not up to date");
-            }
-            last_error = error;
+            let updated = self.update(&mut progress).await.and(filtered);
+            last_error.log(updated, "this master's keys and certificates are not up to date");
             exported.send_replace(progress.valid);
             if let Some(epoch) = progress.epoch {
                 let now = Some(self.status(epoch, &progress.clients));
@@ -217,22 +223,8 @@ impl CredentialManager {
         Ok(())
     }
 
-    /// Makes the etcd port refuse revoked keys and retired CAs, on open connections too.
     fn filter_etcd_clients(&self, progress: &mut Progress) -> Result<()> {
-        let rows = records::rows(&self.store().view(), revocation::KEYS)?;
-        let revoked: BTreeSet<_> = rows.iter().map(|row| records::name_of(row, revocation::KEYS)).collect();
-        let keys = self.service.keys();
-        let wanted = Some((keys.rotation.epoch, revoked.clone()));
-        if progress.filtered == wanted {
-            return Ok(());
-        }
-        let authorities = Certificate::all_in(&keys.store_bundle());
-        ensure!(!authorities.is_empty(), "store-ca.crt is damaged");
-        self.store().set_client_filter(Arc::new(move |der: &[u8]| {
-            Certificate::parse(der).is_some_and(|it| it.is_issued_by(&authorities) && !revoked.contains(&it.key))
-        }));
-        progress.filtered = wanted;
-        Ok(())
+        progress.filter.update(self.store(), &self.service.keys().store_bundle())
     }
 
     fn status(&self, epoch: u64, clients: &[Certificate]) -> MasterStatus {
@@ -254,18 +246,25 @@ impl CredentialManager {
 
     /// Keeps this master's row equal to its status.
     async fn report(&self, mut status: watch::Receiver<Option<MasterStatus>>) {
-        let key = MasterStatus::row(self.master.member_id);
         loop {
-            let value = status.borrow_and_update().as_ref().and_then(|status| serde_json::to_vec(status).ok());
-            let stored = self.store().view().get(key.as_bytes()).map(|row| row.value);
-            if let Some(value) = value.filter(|value| stored.is_none_or(|stored| stored != *value))
-                && let Err(error) = records::write(self.store(), vec![records::put(&key, value)]).await
-            {
-                tracing::debug!(%error, "this master's key status is not stored yet");
+            let current = status.borrow_and_update().clone();
+            if let Some(current) = current {
+                publish_status(self.store(), self.master.member_id, &current).await;
             }
             if let Ok(Err(_)) = timeout(INTERVAL, status.changed()).await {
                 return;
             }
         }
+    }
+}
+
+/// Writes a master's row if it differs. The caller repeats this, since it fails without a quorum.
+pub(crate) async fn publish_status(store: &Store, member_id: u64, status: &MasterStatus) {
+    let key = MasterStatus::row(member_id);
+    let Ok(value) = serde_json::to_vec(status) else { return };
+    if store.view().get(key.as_bytes()).is_none_or(|row| row.value != value)
+        && let Err(error) = records::write(store, vec![records::put(&key, value)]).await
+    {
+        tracing::debug!(%error, "this master's key status is not stored yet");
     }
 }

@@ -22,7 +22,8 @@ use kontiki_host::machine;
 use kontiki_pki::{
     identity::Settings,
     join::{
-        MASTER_PATH, MasterRequest, MasterResponse, NAME_PATH, NODE_PATH, RENEWAL_PATH, TRUST_PATH,
+        Credentials, MASTER_PATH, MasterRequest, MasterResponse, NAME_PATH, NODE_PATH, RENEWAL_PATH, SharedKeys,
+        TRUST_PATH,
         preview::{self, Preview, Roster},
         token::{Role, Token},
     },
@@ -44,6 +45,7 @@ use crate::{
 
 mod nodes;
 pub(crate) mod serving_names;
+pub(crate) mod tie_breaker;
 
 /// The largest request that is read.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
@@ -190,6 +192,7 @@ impl JoinService {
     async fn admit_master(&self, body: &[u8]) -> Result<MasterResponse> {
         let request: MasterRequest = decode(body)?;
         machine::check_name(&request.name)?;
+        request.tie_breaker.as_deref().map(kontiki_pki::requested_key).transpose()?;
         // The use is taken last, because a join that the store defers is repeated.
         let token: Token = request.token.parse()?;
         self.store.read_index().await?;
@@ -209,24 +212,27 @@ impl JoinService {
             peer_urls: vec![request.peer_url],
             client_urls: vec![request.client_url],
             learner: true,
+            tie_breaker: request.tie_breaker.is_some(),
         };
         let others = members.into_iter().filter(|member| Some(member.id) != replaces && member.id != request.member_id);
         let others = others.filter_map(|member| Some((member.id, member.peer_urls.into_iter().next()?))).collect();
         let mut options = JoinOptions::default();
         (options.replaces, options.feature_level) = (replaces, Some(request.feature_level));
-        let added = self.store.member_join(member, options).await;
+        let added = self.store.member_join(member.clone(), options).await;
         added.context("the store did not accept the new member")?;
+        let credentials = match &request.tie_breaker {
+            Some(request) => Credentials::Certificates { grant: Box::new(self.first_grant(&member, request).await?) },
+            None => Credentials::Keys(Box::new(self.shared_keys())),
+        };
+
         self.use_master_token(&token).await?;
         tracing::info!(name = request.name, member = format!("{:016x}", request.member_id), "master admitted");
+        Ok(MasterResponse { settings: self.settings.clone(), members: others, credentials })
+    }
+
+    fn shared_keys(&self) -> SharedKeys {
         let Keys { rotation, authorities, service_account_key } = Keys::clone(&self.keys());
-        Ok(MasterResponse {
-            settings: self.settings.clone(),
-            authorities,
-            service_account_key,
-            rotation,
-            master_key: self.master_key,
-            members: others,
-        })
+        SharedKeys { authorities, service_account_key, master_key: self.master_key, rotation }
     }
 
     /// The members of the store, with this master at the address where it listens. After a move, it serves for a moment before the
@@ -298,7 +304,14 @@ mod tests {
     use super::*;
 
     fn member(id: u64, url: &str) -> Member {
-        Member { id, name: format!("m{id}"), peer_urls: vec![url.into()], client_urls: Vec::new(), learner: true }
+        Member {
+            id,
+            name: format!("m{id}"),
+            peer_urls: vec![url.into()],
+            client_urls: Vec::new(),
+            learner: true,
+            tie_breaker: false,
+        }
     }
 
     #[test]

@@ -22,6 +22,7 @@ mod failure_metrics;
 mod first_tokens;
 mod image_sharing;
 mod join;
+mod last_error;
 mod manifests;
 mod member_routes;
 pub mod migration;

@@ -50,6 +50,7 @@ async fn change(
         Err(Error::BadLeaderTransferee) => "only a voter that responds can lead",
         Err(Error::LearnerNotReady) => "it is down, impaired or still catching up. Try again when it is healthy",
         Err(Error::VoteNotNeeded) => "its vote would let no more masters or zones fail. It gets one when that changes",
+        Err(Error::Invalid(why)) => return Err(Failure::new(Reason::Conflict, why)),
         Err(error) => return Err(anyhow::Error::from(error).into()),
     };
     Err(Failure::new(Reason::Conflict, refusal))

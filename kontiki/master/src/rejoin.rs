@@ -17,7 +17,6 @@
 use std::{
     fs,
     path::{Path, PathBuf},
-    sync::Arc,
     time::Duration,
 };
 
@@ -37,13 +36,15 @@ use kontiki_pki::{
         token::{self, Role, Token},
     },
     keys::Keys,
-    random, records,
+    random,
+    records::{self, MASTERS},
+    tie_breaker::Grant,
 };
 use serde::{Deserialize, Serialize};
-use store::{RemovalReason, env::RealDisk};
+use store::{RemovalReason, Store, env::RealDisk};
 use tokio::time::Instant;
 
-use crate::{args::ServerArgs, creation, join::JoinService, origin::id_text};
+use crate::{args::ServerArgs, creation, origin::id_text};
 
 const REJOINING: &str = "rejoining.json";
 const SET_ASIDE: &str = "data.set-aside";
@@ -130,25 +131,22 @@ fn started(master: &Master) -> String {
 
 /// Keeps `peers.json` up to date: it is outside the data, so that it is there when the data is not. Forgets a rejoining
 /// that has become needless.
-pub(crate) async fn remember_peers(dir: PathBuf, service: Arc<JoinService>) -> Result<()> {
+pub(crate) async fn remember_peers(dir: PathBuf, master: Master, store: Store) -> Result<()> {
     let mut known = Peers::load(&dir);
     let mut ticks = tokio::time::interval(LOOK_EVERY);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let own = service.store.status().member_id;
-        let members = service.store.members();
-        let others = members.into_iter().filter(|member| member.id != own);
+        let others = store.members().into_iter().filter(|member| member.id != master.member_id && !member.tie_breaker);
         let stores: Vec<String> = others.flat_map(|member| member.client_urls).collect();
         // Nobody is heard of where no quorum is: what was known is the better answer then.
-        let Ok(masters) = service.masters().await else { continue };
+        let Ok(rows) = store.range(records::all(MASTERS)).await else { continue };
+        let Ok(apis) = master.other_api_urls(&rows.kvs) else { continue };
         // A quorum serves this member, so data that seemed damaged at an earlier start is not.
         if let Err(error) = give_up(&dir) {
             tracing::warn!(error = format!("{error:#}"), "cannot forget an earlier attempt to rejoin");
         }
 
-        let own = service.api_address.to_string();
-        let apis = masters.into_iter().filter(|api| *api != own).map(|api| format!("https://{api}")).collect();
         let found = Peers { stores, apis };
         // Half of it is known while this master starts.
         let whole = !found.stores.is_empty() && !found.apis.is_empty();
@@ -196,7 +194,8 @@ impl Rejoining {
             None => random::random_id()?,
         };
         let Master { settings, name, address, ports, .. } = former.clone();
-        let member = Master::new(settings, member_id, name, address, ports, false);
+        let mut member = Master::new(settings, member_id, name, address, ports, false);
+        member.tie_breaker = former.tie_breaker;
         let begun = Self { former: former.member_id, differs, member, admission: None };
         begun.save(dir)?;
         Ok(begun)
@@ -241,8 +240,8 @@ impl Rejoining {
         let mut failures = Vec::new();
         let peers = if by_itself { Peers::load(&args.dir) } else { Peers::default() };
         for store in &peers.stores {
-            let asked = match token_through(&args.dir, store).await {
-                Ok(token) => self.ask_with(&reachable(&peers.apis).await, &token).await,
+            let asked = match token_through(&args.dir, &self.member, store).await {
+                Ok(token) => self.ask_with(&args.dir, &reachable(&peers.apis).await, &token).await,
                 Err(error) => Err(error),
             };
             match asked {
@@ -251,7 +250,7 @@ impl Rejoining {
             }
         }
         if let (Some(url), Some(token)) = (&args.join, &args.token) {
-            match self.ask_with(url, &token::from_flag(token)?).await {
+            match self.ask_with(&args.dir, url, &token::from_flag(token)?).await {
                 Ok(admission) => return Ok(admission),
                 Err(error) => failures.push(format!("{error:#}")),
             }
@@ -259,17 +258,23 @@ impl Rejoining {
         bail!("{}", failures.join("; "))
     }
 
-    async fn ask_with(&self, url: &str, token: &Token) -> Result<MasterResponse> {
-        creation::ask_admission(&self.member, url, token, Some(self.former)).await
+    async fn ask_with(&self, dir: &Path, url: &str, token: &Token) -> Result<MasterResponse> {
+        creation::ask_admission(dir, &self.member, url, token, Some(self.former)).await
     }
 }
 
 /// A token for one master, stored with this directory's certificate through another master's etcd port.
-async fn token_through(dir: &Path, url: &str) -> Result<Token> {
-    let pki = dir.join("pki");
-    let keys = Keys::load(&pki)?;
-    let (token, put) = Token::create(&keys, Role::Master, 1, 1)?;
-    let access = etcd::Access { authority: keys.store_bundle(), identity: Pair::load(&pki, "etcd-client")? };
+async fn token_through(dir: &Path, master: &Master, url: &str) -> Result<Token> {
+    let (access, authority) = if master.tie_breaker {
+        (etcd::Access::of_tie_breaker(dir)?, Grant::load(dir)?.api_authority)
+    } else {
+        let pki = dir.join("pki");
+        let keys = Keys::load(&pki)?;
+        let access = etcd::Access { authority: keys.store_bundle(), identity: Pair::load(&pki, "etcd-client")? };
+        (access, keys.for_masters().cluster.cert.clone())
+    };
+
+    let (token, put) = Token::pinning(&authority, Role::Master, 1, 1)?;
     let stored = access.kv(url)?.txn(records::txn(Vec::new(), vec![put])).await;
     stored.with_context(|| format!("the master does not respond at {url}: is it running?"))?;
     Ok(token)
@@ -418,7 +423,11 @@ mod tests {
     use clap::{Args as _, Command, FromArgMatches as _};
 
     use super::*;
-    use kontiki_pki::Authorities;
+    use kontiki_pki::{
+        Authorities,
+        join::{Credentials, SharedKeys},
+        tie_breaker::{self, Holder},
+    };
 
     /// A master's directory with data, and a rejoining that has begun.
     fn begun() -> (tempfile::TempDir, Rejoining) {
@@ -433,12 +442,35 @@ mod tests {
     fn admission() -> MasterResponse {
         MasterResponse {
             settings: Master::sample().settings,
-            authorities: Authorities::generate(1).unwrap().pairs(),
-            service_account_key: kontiki_pki::identity::service_account_key().unwrap(),
-            master_key: [7; 32],
             members: BTreeMap::from([(3, "https://10.0.0.3:2380".to_owned())]),
-            rotation: kontiki_pki::keys::Rotation::default(),
+            credentials: Credentials::Keys(Box::new(SharedKeys {
+                authorities: Authorities::generate(1).unwrap().pairs(),
+                service_account_key: kontiki_pki::identity::service_account_key().unwrap(),
+                master_key: [7; 32],
+                rotation: kontiki_pki::keys::Rotation::default(),
+            })),
         }
+    }
+
+    #[test]
+    fn a_tie_breaker_rejoins_as_one_and_gets_no_keys() {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        let mut former = Master::sample();
+        former.tie_breaker = true;
+        let mut rejoining = Rejoining::begin(dir, &former, false).unwrap();
+
+        let Master { settings, member_id, name, address, .. } = &rejoining.member;
+        let holder = Holder { settings, member_id: *member_id, name, address: *address };
+        let grant = Grant::issue(&Keys::sample(None), &holder, &tie_breaker::request(dir).unwrap(), None).unwrap();
+        let credentials = Credentials::Certificates { grant: Box::new(grant.clone()) };
+        rejoining.admission = Some(MasterResponse { credentials, ..admission() });
+        rejoining.save(dir).unwrap();
+        finish(dir).unwrap();
+
+        assert!(Master::load(dir).unwrap().unwrap().tie_breaker);
+        assert_eq!(Grant::load(dir).unwrap(), grant);
+        assert!(!dir.join("master.key").exists());
     }
 
     #[test]

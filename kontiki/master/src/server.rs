@@ -62,6 +62,8 @@ use crate::{
     volume_backups, zone,
 };
 
+mod tie_breaker;
+
 /// How one run of a master ended.
 enum End {
     /// It was told to.
@@ -107,7 +109,12 @@ async fn serve_and_rejoin(args: ServerArgs, restart: &Restart) -> Result<()> {
     let was_to_leave = leaving::is_requested(&args.dir);
     loop {
         master.extra_names = args.extra_names();
-        match serve(&args, &master, schedule.clone(), restart, &crashes).await? {
+        let end = if master.tie_breaker {
+            tie_breaker::serve(&args, &master, restart, &crashes).await?
+        } else {
+            serve(&args, &master, schedule.clone(), restart, &crashes).await?
+        };
+        match end {
             End::Stopped => return Ok(()),
             End::Lost(loss) if leaving::is_requested(&args.dir) => return end_for_good(&args.dir, loss, was_to_leave),
             End::Lost(loss) => match stop.run_until_cancelled(rejoin::rejoin(&args, &master, loss)).await {
@@ -187,7 +194,7 @@ async fn serve(
     let keys = Arc::new(Keys::open(&pki)?);
     let valid = renew_certificates(master, &keys, &pki);
     let listener = listen(master).await?;
-    let store = match start_store(args, master, &keys).await? {
+    let store = match start_store(args, master, store_tls(&keys, &pki)?).await? {
         Ok(store) => store,
         Err(loss) => return Ok(End::Lost(loss)),
     };
@@ -223,7 +230,7 @@ async fn serve(
     let credentials =
         CredentialManager { dir: dir.clone(), master: master.clone(), service, certificate, verifier, dialer };
     tasks.spawn(signer::run(join_service.clone(), args.cluster_signing_duration, parts.clone()).boxed());
-    tasks.spawn(systemd::report_master(api.clone(), args.shutdown_delay_duration, stop.clone(), parts.clone()).boxed());
+    tasks.spawn(report_readiness(api.clone(), args, &stop, &parts));
     tasks.spawn(cluster_status::run(upgrades.clone(), parts.clone()).boxed());
     tasks.spawn(crate::migration::run(upgrades.clone(), parts.clone()).boxed());
     tasks.spawn(upgrades.run(restart.clone(), args.disable_upgrade, parts.clone()).boxed());
@@ -234,7 +241,8 @@ async fn serve(
         announcement::run(join_service.clone(), nodes.clone()).boxed(),
         credentials.run(valid).boxed(),
         data_keys::check(store.clone(), dir.clone(), master_key).boxed(),
-        rejoin::remember_peers(dir.to_path_buf(), join_service.clone()).boxed(),
+        rejoin::remember_peers(dir.clone(), master.clone(), store.clone()).boxed(),
+        join::tie_breaker::renew(join_service.clone()).boxed(),
         diverged::report(dir.clone(), master.name.clone(), api.clone()).boxed(),
         damaged_files::report(store.clone(), master.name.clone(), api.clone()).boxed(),
         backups::run(backups, api.clone()).boxed(),
@@ -245,14 +253,32 @@ async fn serve(
     tracing::info!(name = master.name, url = master.url(master.ports.api), "serving");
     let ended = tokio::select! {
         never = initialize(dir, &api, &join_service), if master.first => match never {},
-        () = stop.cancelled() => Ok(()),
-        () = store.stopped() => Err(anyhow::anyhow!("the store has stopped: its log says why")),
-        Some(ended) = tasks.join_next() => ended.map_err(anyhow::Error::from).flatten(),
+        ended = until_end(&stop, &store, &mut tasks) => ended,
     };
     crashes.note_end(&ended);
     step_aside(&store, &api, args.shutdown_delay_duration).await;
-    finish(tasks, &parts, &api).await;
+    finish(tasks, &parts).await;
+    api.flush_audit_log().await;
     stop_store(dir, &store, ended).await
+}
+
+/// Waits until the master is told to stop, or its store or one of its tasks ends.
+async fn until_end(stop: &CancellationToken, store: &Store, tasks: &mut JoinSet<Result<()>>) -> Result<()> {
+    tokio::select! {
+        () = stop.cancelled() => Ok(()),
+        () = store.stopped() => Err(anyhow::anyhow!("the store has stopped: its log says why")),
+        Some(ended) = tasks.join_next() => ended.map_err(anyhow::Error::from).flatten(),
+    }
+}
+
+/// Reports to systemd what `/readyz` says.
+fn report_readiness(
+    api: ApiServer,
+    args: &ServerArgs,
+    stop: &CancellationToken,
+    parts: &CancellationToken,
+) -> BoxFuture<'static, Result<()>> {
+    systemd::report_master(move || api.is_ready(), args.shutdown_delay_duration, stop.clone(), parts.clone()).boxed()
 }
 
 /// Runs a chore that needs no clean-up, and drops it at `stop`: without a leader a step can take seconds.
@@ -325,8 +351,8 @@ fn own_routes(
         .merge(join::routes(service.clone())))
 }
 
-/// Stops the components, and waits for them and for the audit events of their last requests.
-async fn finish(mut tasks: JoinSet<Result<()>>, parts: &CancellationToken, api: &ApiServer) {
+/// Stops the components, and waits for them.
+async fn finish(mut tasks: JoinSet<Result<()>>, parts: &CancellationToken) {
     parts.cancel();
 
     while let Some(task) = tasks.join_next().await {
@@ -334,16 +360,15 @@ async fn finish(mut tasks: JoinSet<Result<()>>, parts: &CancellationToken, api: 
             tracing::warn!(error = format!("{error:#}"), "a component of the master did not shut down cleanly");
         }
     }
-    api.flush_audit_log().await;
 }
 
 /// The store, or what is lost of it.
-async fn start_store(args: &ServerArgs, master: &Master, keys: &Keys) -> Result<Result<Store, Loss>> {
+async fn start_store(args: &ServerArgs, master: &Master, tls: store::Tls) -> Result<Result<Store, Loss>> {
     let dir = &args.dir;
     if let Some(loss) = rejoin::known_loss(dir, master)? {
         return Ok(Err(loss));
     }
-    let store = match Store::start(store_config(args, master, keys)?).await {
+    let store = match Store::start(store_config(args, master, tls)).await {
         Ok(store) => store,
         Err(error) if error.is_damage() => return Ok(Err(Loss::Damaged(error.into()))),
         Err(error) => return Err(error).context("the store did not start"),
@@ -384,16 +409,15 @@ fn listen_address(advertised: IpAddr) -> IpAddr {
     }
 }
 
-fn store_config(args: &ServerArgs, master: &Master, keys: &Keys) -> Result<store::Config> {
-    let dir = &args.dir;
-    let data = dir.join("data");
+fn store_config(args: &ServerArgs, master: &Master, tls: store::Tls) -> store::Config {
+    let data = args.dir.join("data");
     let start = match (data.exists(), master.first) {
         (true, _) => store::Start::Restart,
         (false, true) => store::Start::Init,
         (false, false) => store::Start::Join,
     };
     let listen = listen_address(master.address);
-    Ok(store::Config {
+    store::Config {
         dir: data,
         cluster_id: master.settings.cluster_id,
         member_id: master.member_id,
@@ -402,12 +426,12 @@ fn store_config(args: &ServerArgs, master: &Master, keys: &Keys) -> Result<store
         client_listen: (listen, master.ports.client).into(),
         peer_url: master.url(master.ports.peer),
         client_url: master.url(master.ports.client),
-        tls: store_tls(keys, &dir.join("pki"))?,
+        tls,
         start,
         introduced: master.introduced.clone(),
         timing: store::Timing::default(),
         limits: args.prepare_store(),
-    })
+    }
 }
 
 /// What only the first master writes. It keeps trying, since the others may need its vote before a write can succeed.

@@ -3,7 +3,6 @@
 use std::{env, time::Duration};
 
 use anyhow::Result;
-use apiserver::ApiServer;
 use futures_util::FutureExt;
 use kontiki_host::systemd::{SOCKET_VARIABLE, is_machine_stopping, notify, query, state};
 use tokio::time::Instant;
@@ -52,9 +51,9 @@ async fn pods_have_ended() {
     }
 }
 
-/// Reports a master's readiness, which is that of `/readyz`, until `stop`. Its task ends with `parts`, like the others.
+/// Reports a master's readiness until `stop`. Its task ends with `parts`, like the others.
 pub(crate) async fn report_master(
-    api: ApiServer,
+    is_ready: impl Fn() -> bool + Send + Sync,
     shutdown_delay: Duration,
     stop: CancellationToken,
     parts: CancellationToken,
@@ -62,9 +61,9 @@ pub(crate) async fn report_master(
     let report = async {
         let mut reported = None;
         while env::var_os(SOCKET_VARIABLE).is_some() {
-            let is_ready = api.is_ready();
+            let is_ready = is_ready();
             if reported.replace(is_ready) != Some(is_ready) {
-                let reason = "waiting for a quorum or catching up; /readyz?verbose has the details";
+                let reason = "waiting for a quorum or catching up; `kontiki why` has the details";
                 notify(&state(&is_ready.then_some(()).ok_or_else(|| reason.to_owned())));
             }
             tokio::time::sleep(if is_ready { POLL_READY } else { POLL_UNREADY }).await;

@@ -36,7 +36,7 @@ pub(crate) const PLAN: &str = "/kontiki/upgrade/plan";
 const REPORTS: &str = "/kontiki/upgrade/reports/";
 /// How often the leader looks at the plan while it moves, and otherwise.
 const MOVING_PAUSE: Duration = Duration::from_millis(250);
-const IDLE_PAUSE: Duration = Duration::from_secs(1);
+pub(crate) const IDLE_PAUSE: Duration = Duration::from_secs(1);
 
 pub(crate) struct Upgrades {
     pub(crate) dir: PathBuf,
@@ -61,6 +61,25 @@ fn report_row(service: &Service) -> String {
 
 fn decode(row: &KeyValue) -> Result<Plan> {
     serde_json::from_slice(&row.value).context("this master does not understand the plan of the upgrade")
+}
+
+fn stored_plan(store: &Store) -> Result<Option<Plan>> {
+    store.view().get(PLAN.as_bytes()).as_ref().map(decode).transpose()
+}
+
+/// Records a service's report, and returns its order. Between upgrades, this needs no quorum.
+pub(crate) async fn order_for(store: &Store, service: &Service, report: Option<&Report>) -> Result<Option<Order>> {
+    if report.is_some() || stored_plan(store)?.is_some_and(|plan| plan.phase.is_open()) {
+        store.read_index().await?;
+    }
+    let Some(plan) = stored_plan(store)? else { return Ok(None) };
+    if let Some(report) = report.filter(|report| report.attempt == plan.attempt && plan.phase.is_open()) {
+        let (key, value) = (report_row(service), serde_json::to_vec(report)?);
+        if store.view().get(key.as_bytes()).is_none_or(|row| row.value != value) {
+            records::write(store, vec![records::put(&key, value)]).await?;
+        }
+    }
+    Ok(Some(plan.order(service, store.feature_level())))
 }
 
 /// The API of the other masters, as an administrator.
@@ -91,7 +110,7 @@ impl Upgrades {
     }
 
     pub(crate) fn plan(&self) -> Result<Option<Plan>> {
-        self.plan_row().as_ref().map(decode).transpose()
+        stored_plan(self.store())
     }
 
     /// Writes the plan, unless it has changed since `read`.
@@ -186,21 +205,6 @@ impl Upgrades {
         self.store_plan(&next, Some(row), Vec::new()).await
     }
 
-    /// Records a service's report, and returns its order. Between upgrades, this needs no quorum.
-    async fn order_for(&self, service: &Service, report: Option<&Report>) -> Result<Option<Order>> {
-        if report.is_some() || self.plan()?.is_some_and(|plan| plan.phase.is_open()) {
-            self.store().read_index().await?;
-        }
-        let Some(plan) = self.plan()? else { return Ok(None) };
-        if let Some(report) = report.filter(|report| report.attempt == plan.attempt && plan.phase.is_open()) {
-            let (key, value) = (report_row(service), serde_json::to_vec(report)?);
-            if self.store().view().get(key.as_bytes()).is_none_or(|row| row.value != value) {
-                records::write(self.store(), vec![records::put(&key, value)]).await?;
-            }
-        }
-        Ok(Some(plan.order(service, self.store().feature_level())))
-    }
-
     async fn status(&self) -> Result<Status> {
         self.store().read_index().await?;
         let plan = self.plan()?;
@@ -239,7 +243,7 @@ impl Link for Upgrades {
     const SERVES_BINARIES: bool = true;
 
     async fn exchange(&self, report: Option<&Report>) -> Result<Option<Order>> {
-        self.order_for(&Service::Master(self.master.name.clone()), report).await
+        order_for(self.store(), &Service::Master(self.master.name.clone()), report).await
     }
 
     fn access(&self) -> Result<ApiAccess> {

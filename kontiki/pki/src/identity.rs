@@ -1,19 +1,26 @@
 //! The identity of a master or node. It is written at creation and read at every start, so a restart needs no flag and
 //! no peer.
 
-use std::{collections::BTreeMap, net::IpAddr, path::Path};
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, Ipv4Addr},
+    path::Path,
+};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use kontiki_host::files;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use store::mvccpb::KeyValue;
 
 use crate::{
     certificates::{Authorities, Authority, Leaf, member_uri, successor_uri},
     random::random,
+    records,
 };
 
 /// The format of the identity files that this program writes.
 const FORMAT: u32 = 1;
+const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 /// What all masters of a cluster share.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +44,20 @@ impl Settings {
     pub fn succeeded(&self, cluster_id: u64) -> Self {
         let predecessors = self.predecessors.iter().copied().chain([self.cluster_id]).collect();
         Self { cluster_id, predecessors, ..self.clone() }
+    }
+
+    /// The certificate that a member of this cluster presents on the store's ports.
+    pub(crate) fn member_leaf(&self, member_id: u64, name: &str, address: IpAddr) -> Leaf {
+        let successions = self.predecessors.iter().map(|former| successor_uri(*former, self.cluster_id));
+        Leaf {
+            common_name: name.to_owned(),
+            dns_names: vec![name.to_owned(), "localhost".into()],
+            addresses: vec![address, LOOPBACK],
+            uris: std::iter::once(member_uri(self.cluster_id, member_id)).chain(successions).collect(),
+            server: true,
+            client: true,
+            ..Leaf::default()
+        }
     }
 }
 
@@ -72,6 +93,9 @@ pub struct Master {
     /// The others when it joined, by their member id, and at which URLs members reached them.
     #[serde(default)]
     pub introduced: BTreeMap<u64, String>,
+    /// Whether it only votes, and has [certificates of its own](crate::tie_breaker) in place of the cluster's keys (format 35).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tie_breaker: bool,
     /// Further DNS names and IP addresses of its API certificate. They come from the flags of each start.
     #[serde(skip)]
     pub extra_names: Vec<String>,
@@ -81,7 +105,18 @@ impl Master {
     /// An identity in the current format, without peers or further names.
     pub fn new(settings: Settings, member_id: u64, name: String, address: IpAddr, ports: Ports, first: bool) -> Self {
         let (introduced, extra_names) = (BTreeMap::new(), Vec::new());
-        Self { format: FORMAT, settings, member_id, name, address, ports, first, introduced, extra_names }
+        Self {
+            format: FORMAT,
+            settings,
+            member_id,
+            name,
+            address,
+            ports,
+            first,
+            introduced,
+            tie_breaker: false,
+            extra_names,
+        }
     }
 
     /// The master that was made in `dir`, if one was.
@@ -109,10 +144,23 @@ impl Master {
         format!("https://{}", std::net::SocketAddr::new(self.address, port))
     }
 
-    fn store_uris(&self) -> Vec<String> {
-        let id = self.settings.cluster_id;
-        let former = self.settings.predecessors.iter().map(|former| successor_uri(*former, id));
-        std::iter::once(member_uri(id, self.member_id)).chain(former).collect()
+    /// The URLs of the other masters' API servers, from the rows below [`records::MASTERS`].
+    pub fn other_api_urls(&self, rows: &[KeyValue]) -> Result<Vec<String>> {
+        let mut addresses = records::published_addresses(rows)?;
+        if !self.tie_breaker {
+            addresses.remove(&(self.address, self.ports.api).into());
+        }
+        Ok(addresses.iter().map(|address| format!("https://{address}")).collect())
+    }
+
+    /// Fails on a tie-breaker, for a command that needs the cluster's keys or an administrator's certificate.
+    pub fn require_keys(&self) -> Result<()> {
+        ensure!(
+            !self.tie_breaker,
+            "{} is a tie-breaker, and has none of the cluster's keys: run this on another master",
+            self.name
+        );
+        Ok(())
     }
 
     /// This master's own certificates, as they follow from its identity: the name of each one's files, who signs it, and what it
@@ -122,16 +170,7 @@ impl Master {
         authorities: &'a Authorities,
         first_service_address: IpAddr,
     ) -> [(&'static str, &'a Authority, Leaf); 5] {
-        let loopback = IpAddr::from([127, 0, 0, 1]);
-        let store = Leaf {
-            common_name: self.name.clone(),
-            dns_names: vec![self.name.clone(), "localhost".into()],
-            addresses: vec![self.address, loopback],
-            uris: self.store_uris(),
-            server: true,
-            client: true,
-            ..Leaf::default()
-        };
+        let store = self.settings.member_leaf(self.member_id, &self.name, self.address);
         let domain = &self.settings.cluster_domain;
         let names = ["kubernetes", "kubernetes.default", "kubernetes.default.svc", "localhost", &self.name];
         let mut api = Leaf {
@@ -141,7 +180,7 @@ impl Master {
                 .into_iter()
                 .chain([format!("kubernetes.default.svc.{domain}")])
                 .collect(),
-            addresses: vec![self.address, loopback, first_service_address],
+            addresses: vec![self.address, LOOPBACK, first_service_address],
             server: true,
             ..Leaf::default()
         };

@@ -1,15 +1,15 @@
 //! The join protocol: one request over TLS, authenticated by a token.
 //!
 //! The joining machine trusts a server only if its certificate chain contains the CA whose hash is in the token. The
-//! master accepts only tokens that are in the store. A new master receives the CA keys and the other shared secrets. A
-//! node receives two certificates for its own keys, and presents them to renew.
+//! master accepts only tokens that are in the store. A new master receives the CA keys and the other shared secrets, and a
+//! tie-breaker only certificates. A node receives two certificates for its own keys, and presents them to renew.
 
 use std::collections::BTreeMap;
 
 use kontiki_host::files::Format;
 use serde::{Deserialize, Serialize};
 
-use crate::{certificates::AuthorityPairs, identity::Settings, keys::Rotation};
+use crate::{certificates::AuthorityPairs, identity::Settings, keys::Rotation, tie_breaker::Grant};
 
 pub mod client;
 pub mod preview;
@@ -47,21 +47,45 @@ pub struct MasterRequest {
     pub replaces: Option<u64>,
     /// The store's feature level of its program.
     pub feature_level: u32,
+    /// From a tie-breaker: the signing request for its key, PEM. A master that does not know this field refuses the request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tie_breaker: Option<String>,
 }
 
-/// All that makes masters equal.
+/// What a master needs of its cluster.
 #[derive(Serialize, Deserialize)]
 pub struct MasterResponse {
     /// The cluster's ID, address ranges and DNS domain.
     pub settings: Settings,
+    /// The others by their member id, and at which URLs members reach them.
+    pub members: BTreeMap<u64, String>,
+    /// Its keys or certificates.
+    #[serde(flatten)]
+    pub credentials: Credentials,
+}
+
+/// The part of an admission that depends on the kind of master.
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum Credentials {
+    /// For a master that serves.
+    Keys(Box<SharedKeys>),
+    /// For a tie-breaker.
+    Certificates {
+        /// Nothing in it is secret.
+        grant: Box<Grant>,
+    },
+}
+
+/// All that makes masters equal.
+#[derive(Serialize, Deserialize)]
+pub struct SharedKeys {
     /// The three CAs, with their keys.
     pub authorities: AuthorityPairs,
     /// The key that signs service account tokens, PEM.
     pub service_account_key: String,
     /// The key that wraps the encryption keys of Secrets.
     pub master_key: [u8; 32],
-    /// The others by their member id, and at which URLs members reach them.
-    pub members: BTreeMap<u64, String>,
     /// How far the keys above are rotated.
     pub rotation: Rotation,
 }

@@ -9,6 +9,7 @@ pub mod overlaps;
 pub mod random;
 pub mod ranges;
 pub mod records;
+pub mod tie_breaker;
 pub mod tls;
 
 pub use certificates::{

@@ -141,12 +141,19 @@ pub struct MasterRecord {
     pub external_address: Option<IpAddr>,
 }
 
-/// The addresses in the rows below [`MASTERS`], and `own`, as `host:port`.
-pub fn api_addresses(rows: &[KeyValue], own: SocketAddr) -> Result<Vec<String>> {
-    let mut masters = BTreeSet::from([own]);
+/// The addresses in the rows below [`MASTERS`].
+pub fn published_addresses(rows: &[KeyValue]) -> Result<BTreeSet<SocketAddr>> {
+    let mut masters = BTreeSet::new();
     for row in rows {
         let record: MasterRecord = serde_json::from_slice(&row.value).context("a master's record is damaged")?;
         masters.insert((record.address, record.port).into());
     }
+    Ok(masters)
+}
+
+/// The same with `own`, as `host:port`.
+pub fn api_addresses(rows: &[KeyValue], own: SocketAddr) -> Result<Vec<String>> {
+    let mut masters = published_addresses(rows)?;
+    masters.insert(own);
     Ok(masters.iter().map(SocketAddr::to_string).collect())
 }

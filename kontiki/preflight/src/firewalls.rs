@@ -156,7 +156,7 @@ mod tests {
     };
 
     fn plan() -> Plan {
-        Plan { pods: true, ports: [master_ports(6443, 2379, 2380), node_ports(true)].concat(), ..Plan::default() }
+        Plan { pods: true, ports: [master_ports(Some(6443), 2379, 2380), node_ports(true)].concat(), ..Plan::default() }
     }
 
     #[test]

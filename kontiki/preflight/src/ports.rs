@@ -41,8 +41,9 @@ impl fmt::Display for Port {
 }
 
 /// The ports of a master.
-pub fn master_ports(api: u16, client: u16, peer: u16) -> Vec<Port> {
-    vec![Port::tcp(api, "the Kubernetes API"), Port::tcp(client, "the etcd API"), Port::tcp(peer, "Raft")]
+pub fn master_ports(api: Option<u16>, client: u16, peer: u16) -> Vec<Port> {
+    let api = api.map(|port| Port::tcp(port, "the Kubernetes API"));
+    api.into_iter().chain([Port::tcp(client, "the etcd API"), Port::tcp(peer, "Raft")]).collect()
 }
 
 /// The ports of a machine that runs pods. Without the built-in pod network, the port of VXLAN is free for a CNI plugin.
@@ -138,7 +139,7 @@ mod tests {
             let table = row(6443, state);
             let (host, _dir) = fake(&[("/proc/net/tcp6", &table), ("/proc/42/comm", program), ("/proc/42/fd/0", "")]);
             std::os::unix::fs::symlink("socket:[77]", host.path("/proc/42/fd/3")).unwrap();
-            check(&host, &master_ports(6443, 2379, 2380)).remove(0)
+            check(&host, &master_ports(Some(6443), 2379, 2380)).remove(0)
         };
         of("k3s-server\n", "0A").assert(Level::Failed, &["k3s-server (pid 42) uses 6443/tcp", "--api-port"]);
         of("k3s-server\n", "06").assert(Level::Ok, &[]);

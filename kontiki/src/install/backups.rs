@@ -14,7 +14,7 @@ use super::{Plan, readiness::REQUEST_TIMEOUT};
 
 /// Refuses a `--backup-to` whose backups nobody could open once the masters are lost.
 pub(super) async fn check_key(plan: &Plan) -> Result<()> {
-    let Some(server) = &plan.server else { return Ok(()) };
+    let Some(server) = plan.full_master() else { return Ok(()) };
     let has_recipients = plan.config.get("backup-recipient").is_some();
     if let Some(file) = &plan.export_key {
         ensure!(
@@ -70,7 +70,7 @@ pub(super) async fn export_key(plan: &Plan) -> Result<()> {
 
 /// Tries `--backup-to`. A failure stops only the command that sets it: an outage there must not block a repair or a restore.
 pub(super) async fn check(plan: &Plan, say: &mut dyn FnMut(&str)) -> Result<()> {
-    let Some(args) = plan.server.as_ref().map(|server| &server.backup) else { return Ok(()) };
+    let Some(args) = plan.full_master().map(|server| &server.backup) else { return Ok(()) };
     let Some(location) = args.destination() else { return Ok(()) };
     let checked = async {
         ensure!(

@@ -149,13 +149,14 @@ async fn master(
         );
         let is_ours = leaving::is_done(&args.dir) || (restores && args.dir.join(super::restore::UNFINISHED).exists());
         if !is_ours {
-            check_empty(&args.dir, OF_NEW_MASTER, "--dir")?;
+            // An interrupted join leaves a tie-breaker's key.
+            let own_key = args.tie_breaker.then_some("pki");
+            check_empty(&args.dir, &[OF_NEW_MASTER, own_key.as_slice()].concat(), "--dir")?;
         }
         machine::name(args.master.name.as_deref())?;
         let toward_master = reach(args.join.as_deref(), token).await?;
         args.master.advertise_address = Some(given.or(toward_master).map_or_else(machine::address, Ok)?);
-        let ports = &args.master;
-        needs.ports.extend(kontiki_preflight::master_ports(ports.api_port, ports.client_port, ports.peer_port));
+        needs.ports.extend(listening_ports(args, args.master.ports()));
         return Ok(());
     };
     kontiki_master::check_unchanged(args, &master)?;
@@ -164,8 +165,12 @@ async fn master(
     if !manager.state(Service::Server)?.is_running() {
         refuse_foreign_master(&args.dir).await?;
     }
-    needs.ports.extend(kontiki_preflight::master_ports(master.ports.api, master.ports.client, master.ports.peer));
+    needs.ports.extend(listening_ports(args, master.ports));
     Ok(())
+}
+
+fn listening_ports(args: &ServerArgs, ports: kontiki_pki::identity::Ports) -> Vec<kontiki_preflight::Port> {
+    kontiki_preflight::master_ports((!args.tie_breaker).then_some(ports.api), ports.client, ports.peer)
 }
 
 async fn node(

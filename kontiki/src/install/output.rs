@@ -50,7 +50,7 @@ pub(super) async fn finish(plan: &Plan, manager: &Manager, say: &mut dyn FnMut(&
             open.display()
         ));
     }
-    let Some(args) = &plan.server else { return Ok(()) };
+    let Some(args) = plan.full_master() else { return Ok(()) };
     let master = Master::load(&args.dir)?.context("the master's identity is gone")?;
     if let Some(node) = plan.agent.as_ref().map(|agent| Node::load(&agent.dir)).transpose()?.flatten() {
         // A node may not give itself a role.

@@ -8,7 +8,7 @@ use kontiki_agent::AgentArgs;
 use kontiki_config::{Config, Service, names_file};
 use kontiki_master::ServerArgs;
 
-use crate::install::args::InstallArgs;
+use crate::install::{args::InstallArgs, tie_breaker};
 
 /// Settings that are needed once. Stored, they would let a removed machine join again, or one that lost its disk found a new cluster.
 const NOT_STORED: [&str; 3] = ["init", "join", "token"];
@@ -47,7 +47,8 @@ impl Plan {
         Self::with(args, Config::read(Path::new(kontiki_host::config_file::PATH))?)
     }
 
-    fn with(InstallArgs { service, given, key, .. }: InstallArgs, file: Option<(String, Config)>) -> Result<Self> {
+    fn with(install: InstallArgs, file: Option<(String, Config)>) -> Result<Self> {
+        let InstallArgs { service, given, .. } = &install;
         let (former_text, former) = file.unzip();
         let mut config = former.unwrap_or_default();
         let before = config.clone();
@@ -57,7 +58,7 @@ impl Plan {
         let mut effective = config.clone();
         effective.0.extend(once);
         let (mut server, mut agent, mut disabled_agent) = (None, None, None);
-        if service == Service::Server {
+        if *service == Service::Server {
             let args: ServerArgs = effective.args_of(Service::Server)?;
             // With it, the agent joins through this master.
             config.0.insert("server-dir".to_owned(), vec![args.dir.display().to_string()]);
@@ -66,16 +67,20 @@ impl Plan {
                 !own.dir.starts_with(&args.dir) && !args.dir.starts_with(&own.dir),
                 "--dir and --agent-dir must be separate directories"
             );
-            server = Some(args);
-            if config.get(kontiki_config::DISABLE_AGENT) == Some("true") {
-                refuse_agent_flags(&given)?;
+            if args.tie_breaker {
+                tie_breaker::check_installation(&install, &own)?;
+                disabled_agent = Some(own);
+            } else if config.get(kontiki_config::DISABLE_AGENT) == Some("true") {
+                refuse_agent_flags(given)?;
                 disabled_agent = Some(own);
             } else {
                 agent = Some(own);
             }
+            server = Some(args);
         } else {
             // A master that ran no pods gets some now, and must keep them if it becomes a master again.
             config.0.remove(kontiki_config::DISABLE_AGENT);
+            config.0.remove(tie_breaker::KEY);
             agent = Some(effective.args_of(Service::Agent)?);
         }
         agent.as_ref().map(AgentArgs::labels).transpose()?;
@@ -93,8 +98,13 @@ impl Plan {
             backup: None,
             restore_stamp: String::new(),
             sets_backups,
-            export_key: key.export_key,
+            export_key: install.key.export_key,
         })
+    }
+
+    /// The master that is being installed, unless it is a tie-breaker.
+    pub(super) fn full_master(&self) -> Option<&ServerArgs> {
+        self.server.as_ref().filter(|args| !args.tie_breaker)
     }
 
     /// The files that a service's flags name.
@@ -209,6 +219,24 @@ mod tests {
         assert!(
             plan(Service::Agent, &[("agent-dir", "/b")], &file).is_err_and(|it| it.to_string().contains("uninstall"))
         );
+    }
+
+    #[test]
+    fn a_tie_breaker_has_no_agent_and_takes_no_flag_without_effect() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = [("tie-breaker", "true"), ("agent-dir", dir.path().to_str().unwrap())];
+        let complaint = |given: &[_]| plan(Service::Server, given, &file).err().unwrap().to_string();
+
+        assert!(plan(Service::Server, &[("zone", "shed")], &file).unwrap().agent.is_none());
+        assert!(plan(Service::Server, &[("tie-breaker", "false")], &file).unwrap().agent.is_some());
+        assert!(!plan(Service::Agent, &[], &file).unwrap().text.contains("tie-breaker"));
+        assert!(complaint(&[("tls-san", "a.test")]).contains("--tls-san"));
+        assert!(complaint(&[("max-pods", "7")]).contains("--max-pods"));
+        assert!(complaint(&[("disable-agent", "false")]).contains("runs no pods"));
+
+        std::fs::write(dir.path().join(crate::install::STAMP), "").unwrap();
+        assert!(complaint(&[]).contains("add --disable-agent"));
+        assert!(plan(Service::Server, &[("disable-agent", "true")], &file).is_ok());
     }
 
     #[test]

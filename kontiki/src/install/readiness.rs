@@ -5,7 +5,7 @@ use std::{cell::Cell, fs, net::SocketAddr, path::Path, time::Duration};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use client::{Balancer, Masters, masters::Health};
 use k8s_openapi::api::core::v1;
-use kontiki_access::store_report::MOVED_OR_LOST;
+use kontiki_access::{etcd, store_report::MOVED_OR_LOST};
 use kontiki_agent::AgentArgs;
 use kontiki_config::Service;
 use kontiki_master::ServerArgs;
@@ -92,23 +92,41 @@ pub(super) async fn master(
     let address = SocketAddr::new(args.master.advertise_address.unwrap_or(master.address), master.ports.api);
     let peer = master.ports.peer;
     let check = async || {
-        // Anew each time: a starting master may replace its certificates.
-        let connection = Connection::open(&args.dir, "admin", vec![address])?;
-        let deadline = Instant::now() + Duration::from_secs(2);
-        while !connection.masters.list().into_iter().any(|found| found == (address, Health::Ready)) {
-            if Instant::now() > deadline {
-                kontiki_host::machine::check_local(address.ip(), "--advertise-address")?;
-                bail!(
-                    "it has no quorum: a majority of the masters must run, and reach each other on TCP port {peer} in both \
-                     directions; {MOVED_OR_LOST}"
-                );
-            }
-            sleep(PAUSE / 10).await;
+        let is_ready = if master.tie_breaker {
+            has_quorum(&args.dir, SocketAddr::new(address.ip(), master.ports.client)).await?
+        } else {
+            serves_api(&args.dir, address).await?
+        };
+        if !is_ready {
+            kontiki_host::machine::check_local(address.ip(), "--advertise-address")?;
+            bail!(
+                "it has no quorum: a majority of the masters must run, and reach each other on TCP port {peer} in both \
+                 directions; {MOVED_OR_LOST}"
+            );
         }
         ensure!(!master.first || args.dir.join("tokens/node").exists(), "it has not written its join tokens");
         anyhow::Ok(())
     };
     until(manager, Service::Server, say, check).await
+}
+
+/// Whether the master's API becomes ready within a moment.
+async fn serves_api(dir: &Path, address: SocketAddr) -> Result<bool> {
+    // Anew each time: a starting master may replace its certificates.
+    let connection = Connection::open(dir, "admin", vec![address])?;
+    let deadline = Instant::now() + Duration::from_secs(2);
+    while !connection.masters.list().into_iter().any(|found| found == (address, Health::Ready)) {
+        if Instant::now() > deadline {
+            return Ok(false);
+        }
+        sleep(PAUSE / 10).await;
+    }
+    Ok(true)
+}
+
+/// Whether the tie-breaker with this etcd port has caught up with a quorum.
+async fn has_quorum(dir: &Path, address: SocketAddr) -> Result<bool> {
+    Ok(etcd::Access::of_tie_breaker(dir)?.members(&format!("https://{address}"), true).await.is_ok())
 }
 
 /// Waits until the node is Ready or lacks only its CNI plugin, and returns what it lacks.

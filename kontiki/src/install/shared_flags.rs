@@ -64,12 +64,17 @@ pub(super) fn is_saved(key: &str) -> bool {
     is_masters(key) || [&OF_NODES[..], &K3sSwitches::KEYS, &OF_SUCCESSOR].iter().any(|keys| keys.contains(&key))
 }
 
-/// What backups keep of the settings of this process, which is `kontiki server`: from its flags, variables and file.
-pub(crate) fn of_this_master(args: &ServerArgs) -> Result<SavedFlags> {
-    // The file also has the settings of this master's agent. A pipe has been read already.
+/// The configuration file of this process, which is `kontiki server`. It also has the settings of this master's agent.
+pub(super) fn file_of(args: &ServerArgs) -> Result<Config> {
+    // A pipe has been read already.
     let file = Some(args.config.as_deref().unwrap_or(Path::new(kontiki_host::config_file::PATH)))
         .filter(|path| path.is_file());
-    let mut config = file.map(Config::read).transpose()?.flatten().map_or_default(|(_, config)| config);
+    Ok(file.map(Config::read).transpose()?.flatten().map_or_default(|(_, config)| config))
+}
+
+/// The flags and variables of this process, which is `kontiki server`.
+pub(super) fn given_to_this_master() -> Result<Config> {
+    let mut config = Config::default();
     let command = ServerArgs::augment_args(Command::new("server")).mut_args(|flag| match flag.get_long() {
         // Its parser reads the file.
         Some("scheduler-config") => flag.value_parser(clap::value_parser!(String)),
@@ -83,6 +88,13 @@ pub(crate) fn of_this_master(args: &ServerArgs) -> Result<SavedFlags> {
             config.0.insert(key, values.collect());
         }
     }
+    Ok(config)
+}
+
+/// What backups keep of the settings of this process: from its flags, variables and file.
+pub(crate) fn of_this_master(args: &ServerArgs) -> Result<SavedFlags> {
+    let mut config = file_of(args)?;
+    config.0.extend(given_to_this_master()?.0);
     config.0.retain(|key, _| is_saved(key));
     let named = |key: &&str| Some(((*key).to_owned(), config.get(key).filter(|path| !path.is_empty())?.into()));
     Ok(SavedFlags { files: FILES.iter().filter_map(named).collect(), values: config.0 })

@@ -228,8 +228,10 @@ pub(super) async fn remove_master(manager: &Manager, dir: &Path) -> Result<()> {
 /// nobody to tell.
 pub(super) async fn leave(dir: &Path, agent: Option<&AgentArgs>) -> Result<bool> {
     let Some(membership) = Membership::read(dir).await? else { return Ok(false) };
+    // A tie-breaker cannot delete the Node that its machine may once have been.
+    let agent = agent.filter(|_| !membership.master.tie_breaker);
     if let Some(node) = agent.map(|agent| Node::load(&agent.dir)).transpose()?.flatten() {
-        let connection = Connection::as_admin(dir, &membership.own.master)?;
+        let connection = Connection::as_admin(dir, &membership.master)?;
         match timeout(REQUEST_TIMEOUT, connection.nodes().delete(&node.name, &DeleteParams::default())).await? {
             Err(kube::Error::Api(status)) if status.code == 404 => {}
             deleted => deleted.map(drop).context("cannot delete its Node")?,

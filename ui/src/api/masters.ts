@@ -12,6 +12,8 @@ export interface Member {
   name: string;
   address: string;
   voter: boolean;
+  /** It only votes, and serves no API. */
+  tieBreaker?: boolean;
   zone: string | null;
   role: Role;
   version: string | null;

@@ -57,10 +57,9 @@ pub(super) async fn check(role: Role, dir: Option<&Path>) -> Findings {
                 Err(error) => of_ranges.push(Finding::failed("ranges", format!("{error:#}"), "correct the setting")),
             },
         }
-        plan.ports = match &master {
-            Some(Master { ports, .. }) => kontiki_preflight::master_ports(ports.api, ports.client, ports.peer),
-            None => kontiki_preflight::master_ports(flags.api_port, flags.client_port, flags.peer_port),
-        };
+        let ports = master.as_ref().map_or_else(|| flags.ports(), |master| master.ports);
+        let api = (!server.tie_breaker).then_some(ports.api);
+        plan.ports = kontiki_preflight::master_ports(api, ports.client, ports.peer);
         plan.address = flags.advertise_address.or(master.map(|master| master.address));
         plan.dirs.push(server.dir);
     }

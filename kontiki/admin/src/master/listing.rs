@@ -40,6 +40,8 @@ impl Row {
         let MemberReport { name, zone, address, id, .. } = member.clone();
         let role = match member.role {
             Role::Leader => "leader",
+            _ if member.tie_breaker && member.voter => "tie-breaker",
+            _ if member.tie_breaker => "spare tie-breaker",
             _ if member.voter => "voter",
             _ => "spare",
         };

@@ -138,7 +138,11 @@ fn member(member: &MemberReport, store: &StoreReport, has_quorum: bool) -> Optio
             }
             Some(_) => format!("wait for it to catch up; if it does not, check the disk and the network of {name}"),
         };
-        let role = if member.voter { "master" } else { "spare master" };
+        let role = match member {
+            MemberReport { tie_breaker: true, .. } => "tie-breaker",
+            MemberReport { voter: true, .. } => "master",
+            MemberReport { .. } => "spare master",
+        };
         return Some(Finding::failed("masters", format!("{role} {problem}"), fix));
     }
     let micros = member.state.as_ref()?.fsync_p99_micros.filter(|micros| *micros > FSYNC_P99_ADVISED_MICROS)?;
@@ -146,9 +150,9 @@ fn member(member: &MemberReport, store: &StoreReport, has_quorum: bool) -> Optio
     Some(Finding::warning("masters", message, "put its directory on an SSD that nothing else keeps busy"))
 }
 
-/// A master's API port. That of one which the kubeconfig lacks is taken to be like the others'.
+/// A master's API port, if it has one. That of one which the kubeconfig lacks is taken to be like the others'.
 fn api_address(known: &[SocketAddr], member: &MemberReport) -> Option<SocketAddr> {
-    let ip = member.address.parse::<IpAddr>().ok()?;
+    let ip = member.address.parse::<IpAddr>().ok().filter(|_| !member.tie_breaker)?;
     known.iter().copied().find(|it| it.ip() == ip).or_else(|| Some(SocketAddr::new(ip, known.first()?.port())))
 }
 

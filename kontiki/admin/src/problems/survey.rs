@@ -110,9 +110,10 @@ impl Survey {
         let access = connection.api()?;
         let current = access.current().await?;
         self.checks.extend(backups::judge(store.backup.as_ref(), matches!(connection, Connection::Local(..))));
+        let serving = store.members.iter().filter(|member| !member.tie_breaker);
         // Requests to single masters avoid those that may hang.
         let (lost, well): (Vec<_>, Vec<_>) =
-            store.members.iter().partition(|it| it.role == Role::Silent || masters::is_sick(it, &self.sick_masters));
+            serving.partition(|it| it.role == Role::Silent || masters::is_sick(it, &self.sick_masters));
         let mut direct = access.clone();
         direct.servers.retain(|url| lost.iter().all(|member| member.address != store_report::host(url)));
         let direct = if direct.servers.is_empty() { &access } else { &direct };

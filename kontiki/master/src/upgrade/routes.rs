@@ -1,10 +1,11 @@
-//! The routes of `kontiki upgrade`. Only administrators change anything; a node gets its own order, and the binaries.
+//! The routes of `kontiki upgrade`. Only administrators change anything; a node gets its own order, and the binaries,
+//! which a tie-breaker gets too.
 
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result};
 use api::status::{Reason, Status};
-use apiserver::Permission;
+use apiserver::{Permission, UserInfo};
 use axum::{
     Json, Router,
     body::{Body, to_bytes},
@@ -14,6 +15,7 @@ use axum::{
     routing::{get, post},
 };
 use futures_util::TryStreamExt as _;
+use kontiki_pki::tie_breaker;
 use kontiki_upgrade::{
     programs::{self, Programs, ReceiveError},
     protocol::{Digest, ORDER_PATH, PATH, PROGRAMS_PATH, Report, Service},
@@ -21,7 +23,7 @@ use kontiki_upgrade::{
 use serde::de::DeserializeOwned;
 use tokio::{sync::Semaphore, time::timeout};
 
-use super::Upgrades;
+use super::{Upgrades, order_for};
 use crate::{
     admin_routes::body_holding,
     reply::{Failure, Reply},
@@ -75,7 +77,7 @@ async fn order(State(routes): State<Arc<Routes>>, request: Request) -> Reply {
     let (parts, body) = request.into_parts();
     let node = routes.upgrades.service.calling_node_name(&parts.extensions)?;
     let report: Option<Report> = read(body, REPORT_BYTES_MAX).await.map_err(Failure::bad_request)?;
-    let order = routes.upgrades.order_for(&Service::Node(node), report.as_ref()).await?;
+    let order = order_for(routes.upgrades.store(), &Service::Node(node), report.as_ref()).await?;
     Ok(Json(order).into_response())
 }
 
@@ -97,7 +99,10 @@ async fn upload(State(routes): State<Arc<Routes>>, Path(digest): Path<String>, r
 
 async fn download(State(routes): State<Arc<Routes>>, Path(digest): Path<String>, mut parts: Parts) -> Reply {
     if routes.upgrades.service.calling_node_name(&parts.extensions).is_err() {
-        routes.permit(&mut parts, Permission::Administrator).await?;
+        let user = parts.extensions.get::<Arc<UserInfo>>();
+        let is_tie_breaker = user.is_some_and(|user| user.in_group(tie_breaker::GROUP));
+        let needed = if is_tie_breaker { Permission::Authenticated } else { Permission::Administrator };
+        routes.permit(&mut parts, needed).await?;
     }
     let digest = Digest::try_from(digest).map_err(Failure::bad_request)?;
     let turn = routes.downloads.clone().try_acquire_owned().ok().context("it is sending to others")?;

@@ -76,8 +76,13 @@ impl Token {
 
     /// A new token that expires in `hours`, and the write that stores its record.
     pub fn create(keys: &Keys, role: Role, hours: u32, uses: u32) -> Result<(Self, RequestOp)> {
+        Self::pinning(&keys.for_masters().cluster.cert, role, hours, uses)
+    }
+
+    /// The same for the cluster whose API servers have certificates of this CA (PEM).
+    pub fn pinning(authority: &str, role: Role, hours: u32, uses: u32) -> Result<(Self, RequestOp)> {
         let expires = apimachinery::clock::since_epoch().as_secs() + u64::from(hours) * 3600;
-        let (token, record) = Self::generate(&keys.for_masters().cluster.cert, role, expires, uses)?;
+        let (token, record) = Self::generate(authority, role, expires, uses)?;
         let put = records::put(&format!("{TOKENS}{}", token.id), serde_json::to_vec(&record)?);
         Ok((token, put))
     }

@@ -43,7 +43,8 @@ function RoleStrip({ spans }: { spans: RoleSpan[] }) {
   );
 }
 
-function MemberTile({ member: { name, address, zone, role, version, state } }: { member: Member }) {
+function MemberTile({ member }: { member: Member }) {
+  const { name, address, zone, tieBreaker, role, version, state } = member;
   const [tone, text] = ROLES[role];
   const micros = state?.fsyncP99Micros ?? undefined;
   const figure = (value: number | undefined) => (value === undefined ? "–" : number(value));
@@ -55,6 +56,7 @@ function MemberTile({ member: { name, address, zone, role, version, state } }: {
           <span class="muted" title={version ? `Version ${version}` : undefined}>
             {address}
             {zone && ` in ${printable(zone)}`}
+            {tieBreaker && ", tie-breaker"}
           </span>
         </span>
         {role === "leader" ? (
