@@ -12,3 +12,8 @@ eventually eval "on_machine m1 'kontiki store status' | grep -E 'm4 .* (follower
 
 run_page how-to/masters 'kontiki leave'
 run_page how-to/masters '> again.token' again.token "$WORK/again.token"
+
+on_machine m3 'kontiki uninstall --purge' >/dev/null
+run_page how-to/masters '> tie-breaker.token' tie-breaker.token "$WORK/tie-breaker.token"
+eventually eval "on_machine m1 'kontiki master list' | grep -E '^m3 +tie-breaker'"
+on_machine m3 'kontiki uninstall --purge' | grep 'has left its cluster'
