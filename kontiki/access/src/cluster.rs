@@ -2,6 +2,7 @@
 //! works after any crash.
 
 pub mod clusters;
+mod zones;
 
 use std::{
     fs,
@@ -20,6 +21,8 @@ use serde::{Deserialize, Serialize};
 const FORMAT: u32 = 1;
 /// The format of a dual-stack cluster, whose network earlier releases would rebuild without IPv6.
 const FORMAT_DUAL_STACK: u32 = 2;
+/// The format of a cluster with zones, whose hosts earlier releases would start without them.
+const FORMAT_ZONES: u32 = 36;
 /// The IPv6 range of a dual-stack cluster's pods.
 pub const PODS_V6: &str = "fd00:10:244::/56";
 /// The IPv6 range of a dual-stack cluster's Services.
@@ -51,6 +54,9 @@ pub struct Cluster {
     /// What the masters are told by `--runtime-config`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub runtime_config: Vec<String>,
+    /// Set in a dual-stack cluster with zones, whose format number does not show that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    dual_stack: bool,
 }
 
 /// One host: a network namespace with its processes.
@@ -65,6 +71,9 @@ pub struct Host {
     pub master: bool,
     /// Runs `kontiki agent`.
     pub worker: bool,
+    /// Its zone. Either all hosts of a cluster have one, or none has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
 }
 
 impl Host {
@@ -79,10 +88,12 @@ impl Cluster {
     pub fn plan(dir: PathBuf, subnet: u8, proxy_port: u16, masters: u8, workers: u8, single: bool) -> Self {
         let tag = tag(&dir);
         let address = |base: u8, n: u8| Ipv4Addr::new(10, 213, subnet, base + n);
-        let master = |n| Host { name: format!("m{n}"), address: address(10, n), master: true, worker: single };
-        let worker = |n| Host { name: format!("w{n}"), address: address(100, n), master: false, worker: true };
+        let master =
+            |n| Host { name: format!("m{n}"), address: address(10, n), master: true, worker: single, zone: None };
+        let worker =
+            |n| Host { name: format!("w{n}"), address: address(100, n), master: false, worker: true, zone: None };
         let hosts = (1..=masters).map(master).chain((1..=workers).map(worker)).collect();
-        Self { format: FORMAT, dir, tag, subnet, proxy_port, hosts, runtime_config: Vec::new() }
+        Self { format: FORMAT, dir, tag, subnet, proxy_port, hosts, runtime_config: Vec::new(), dual_stack: false }
     }
 
     /// The cluster in `dir`, if one was made there. A copied or moved directory is refused: its `cluster.json` names the
@@ -104,9 +115,10 @@ impl Cluster {
         let path = dir.join("cluster.json");
         let Some(text) = files::read_if_present(&path)? else { return Ok(None) };
         let format: Format = serde_json::from_slice(&text).with_context(|| format!("{} is damaged", path.display()))?;
-        if !matches!(format.format, FORMAT | FORMAT_DUAL_STACK) {
+        if !matches!(format.format, FORMAT | FORMAT_DUAL_STACK | FORMAT_ZONES) {
             bail!(
-                "{} has format {}, this kontiki knows {FORMAT} and {FORMAT_DUAL_STACK}: use the kontiki that created it",
+                "{} has format {}, this kontiki knows {FORMAT}, {FORMAT_DUAL_STACK} and {FORMAT_ZONES}: use the kontiki that \
+                 created it",
                 path.display(),
                 format.format
             );
@@ -165,14 +177,14 @@ impl Cluster {
         format!("10.213.{0}.210-10.213.{0}.250{ipv6}", self.subnet)
     }
 
-    /// Makes a planned cluster dual-stack.
+    /// Makes a planned cluster dual-stack, before it gets its zones.
     pub fn make_dual_stack(&mut self) {
         self.format = FORMAT_DUAL_STACK;
     }
 
     /// Whether hosts, pods and Services also have IPv6 addresses.
     pub fn is_dual_stack(&self) -> bool {
-        self.format == FORMAT_DUAL_STACK
+        self.format == FORMAT_DUAL_STACK || self.dual_stack
     }
 
     /// The IPv6 address that goes with one of the hosts' network: `fd00:10:213:7::11` for `10.213.7.11`.

@@ -21,8 +21,6 @@ use tokio::net::TcpStream;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 use tower::ServiceExt as _;
 
-pub use store::voters_among;
-
 /// How long one call may take.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -157,13 +155,6 @@ impl Access {
         let text = response.metadata().get(store::LOG_END).and_then(|value| value.to_str().ok());
         let (term, index) = text.and_then(|text| text.split_once('/')).context("the master names no end of its log")?;
         Ok(Position { term: term.parse()?, index: index.parse()? })
-    }
-
-    /// How many members vote, and how many only learn.
-    pub async fn voters_and_learners(&self, url: &str) -> Result<(usize, usize)> {
-        let members = self.members(url, true).await?;
-        let learners = members.iter().filter(|member| member.is_learner).count();
-        Ok((members.len() - learners, learners))
     }
 
     /// A client of the key-value service.

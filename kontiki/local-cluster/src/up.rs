@@ -38,6 +38,7 @@ mod scheduler_config;
 mod settings;
 pub mod start;
 mod summary;
+mod zones;
 
 pub use args::UpArgs;
 use readiness::Watcher;
@@ -106,6 +107,7 @@ async fn start_cluster(args: &UpArgs, heal: Heal, say: &mut dyn FnMut(&str)) -> 
     if args.dual_stack {
         network::check_dual_stack(known.as_ref())?;
     }
+    zones::check(&args.zones, args.hosts(), known.as_ref())?;
     let former = Settings::load(&dir)?;
     let settings = former.with(args)?;
     if args.replace_nodes && !settings.server_args.iter().any(|flag| flag.starts_with("--backup-to")) {
@@ -337,6 +339,7 @@ fn plan(args: &UpArgs, dir: PathBuf, settings: &Settings, prepared: &[OsString])
     if args.dual_stack {
         cluster.make_dual_stack();
     }
+    cluster.deal_zones(&args.zones);
     cluster.runtime_config.clone_from(&args.runtime_config);
     cluster.save()?;
     if let Some(stamp) = restore_stamp(args) {
@@ -408,10 +411,8 @@ impl Up {
 
         let masters = self.cluster.masters().count();
         let nodes = self.cluster.workers().count();
-        // A master that was away waits a minute or more for its vote, but three always have one.
-        let voters_min = if fresh { kontiki_access::etcd::voters_among(masters) } else { masters.min(3) };
         let watcher = Watcher::new(&self.cluster)?;
-        watcher.masters(self, voters_min).await?;
+        watcher.masters(self, fresh).await?;
         let serve = if masters == 1 { "master serves" } else { "masters serve" };
         say(&format!("{masters} of {masters} {serve} ({})", self.elapsed()));
         if nodes > 0 {

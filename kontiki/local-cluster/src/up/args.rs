@@ -23,6 +23,9 @@ pub struct UpArgs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=9))]
     #[arg(conflicts_with_all = ["masters", "single"])]
     pub(crate) machines: Option<u8>,
+    /// Deal the masters to these zones in turn, and likewise the workers, such as a,b,c; only for a new cluster
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',', value_parser = kontiki_host::flags::zone)]
+    pub(crate) zones: Vec<String>,
     /// The memory of each host, with its pods, such as 2GiB. Remembered until --memory=none
     #[arg(long, value_name = "SIZE", value_parser = Limit::parse)]
     pub(crate) memory: Option<Limit>,

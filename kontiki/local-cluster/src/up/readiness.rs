@@ -66,8 +66,12 @@ impl Watcher {
         })
     }
 
-    /// All masters answer and are members, and at least so many of them vote.
-    pub(super) async fn masters(&self, up: &mut Up, voters_min: usize) -> Result<()> {
+    /// All masters answer and are members, and enough of them vote. The voters of a new cluster are also spread over its zones.
+    pub(super) async fn masters(&self, up: &mut Up, is_new: bool) -> Result<()> {
+        let cluster = up.cluster.clone();
+        // A master that was away waits a minute or more for its vote, but three always have one.
+        let voters_min = if is_new { cluster.voters() } else { self.addresses.len().min(3) };
+
         until(
             "not all masters serve",
             || up.tend(),
@@ -76,9 +80,13 @@ impl Watcher {
                 for address in &self.addresses {
                     anyhow::ensure!(health.get(address) == Some(&Health::Ready), "{address} is not ready");
                 }
-                let (voters, learners) = self.etcd.voters_and_learners(&self.etcd_url).await?;
-                let is_complete = voters >= voters_min && voters + learners == self.addresses.len();
-                anyhow::ensure!(is_complete, "{voters} voters and {learners} learners");
+
+                let members = self.etcd.members(&self.etcd_url, true).await?;
+                let voting = members.iter().filter(|member| !member.is_learner);
+                let voters = Vec::from_iter(voting.map(|member| member.name.as_str()));
+                let is_complete = voters.len() >= voters_min && members.len() == self.addresses.len();
+                anyhow::ensure!(is_complete, "{} of {} members vote", voters.len(), members.len());
+                anyhow::ensure!(!is_new || cluster.is_spread(&voters), "one zone has most of the voters {voters:?}");
                 Ok(())
             },
         )

@@ -25,7 +25,7 @@ const REGISTRY_PORT: u16 = 5001;
 const OWN_FLAGS: [&str; 8] =
     ["--shared-machine", "--dir", "--images", "--cgroup-root", "--name", "--node-address", "--join", "--token"];
 /// The same for masters, and flags that cannot be the same for all of them.
-const OWN_SERVER_FLAGS: [&str; 20] = [
+const OWN_SERVER_FLAGS: [&str; 21] = [
     "dir",
     "server-dir",
     "config",
@@ -46,6 +46,7 @@ const OWN_SERVER_FLAGS: [&str; 20] = [
     "scheduler-config",
     "audit-log-path",
     "clock-ahead",
+    "zone",
 ];
 
 /// A directory without the file has the default ones.
@@ -208,6 +209,7 @@ fn agent_flags(given: &[String]) -> Result<Vec<String>> {
     let flags = given.iter().filter(|flag| !flag.is_empty()).map(|flag| format!("--{}", flag.trim_start_matches('-')));
     let flags: Vec<String> = flags.collect();
     for name in flags.iter().filter_map(|flag| flag.split('=').next()) {
+        ensure!(name != "--zone", "--agent-arg: the masters need a zone too: use --zones");
         ensure!(!OWN_FLAGS.contains(&name), "--agent-arg: `kontiki up` sets {name} itself; leave it out");
         ensure!(name != "--disable-kube-proxy", "--agent-arg: the masters need it too: use --disable=service-proxy");
     }
@@ -279,6 +281,7 @@ mod tests {
         for (flag, complaint) in [
             ("--no-such-flag", "unexpected argument"),
             ("--dir=/x", "sets --dir itself"),
+            ("--zone=a", "use --zones"),
             ("--non-masquerade-cidrs=10.0.0.1/8", "is not a CIDR"),
             ("--resolv-conf=/no/such/file", "/dev/null for none"),
         ] {

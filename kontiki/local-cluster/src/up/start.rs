@@ -86,6 +86,7 @@ fn spawn(cluster: &Cluster, host: &Host, role: &str, creates: bool, program: &Pa
         command.env(kontiki_agent::SHUTDOWN_FILE, cluster.dir.join(crate::down::STOPPING));
         link(cluster, &dir, REGISTRIES)?;
     }
+    command.args(host.zone.as_ref().map(|zone| format!("--zone={zone}")));
     let (netns, log) = (cluster.netns_path(&host.name), folder.join(format!("{role}.log")));
     if let Some(former) = Process::load(&cluster.process_file(&host.name, role)) {
         former.await_release();
