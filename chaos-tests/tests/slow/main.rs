@@ -11,6 +11,7 @@ mod chaos_limits;
 mod chaos_scenarios;
 mod chaos_together;
 mod chaos_traffic;
+mod chaos_zones;
 mod coredns;
 mod csi_failover;
 mod differential;

@@ -37,11 +37,11 @@ pub(crate) enum ChaosCommand {
     Kill(FaultArgs),
     /// Pause a host's process or a pod (SIGSTOP); `heal` resumes it
     Pause(FaultArgs),
-    /// Disconnect a host or a pod from the network; `heal` reconnects it
+    /// Disconnect a host, a zone or a pod from the network; `heal` reconnects it
     Cut(FaultArgs),
-    /// Cut the power of a host: only its disk remains; `power-on` or `heal` boots it
+    /// Cut the power of a host or a zone: only the disks remain; `power-on` or `heal` boots it
     PowerOff(PowerOffArgs),
-    /// Boot a host after `power-off`, and leave other faults as they are
+    /// Boot a host or a zone after `power-off`, and leave other faults as they are
     PowerOn(VictimArgs),
     /// Undo the faults that have no time limit, and those of killed runs
     Heal(FolderArgs),
@@ -79,7 +79,7 @@ pub(crate) struct InjectArgs {
     /// A name from `kontiki chaos list`
     #[arg(value_parser = faults::parse)]
     pub(crate) fault: &'static Fault,
-    /// `leader`, `follower`, a host, pod/NAME, pod/KEY=VALUE for one such pod, or pods/SELECTOR for all
+    /// `leader`, `follower`, a host, zone/NAME, pod/NAME, pod/KEY=VALUE for one such pod, or pods/SELECTOR for all
     pub(crate) victim: Option<Victim>,
     #[command(flatten)]
     pub(crate) with: Options,
@@ -92,7 +92,7 @@ pub(crate) struct InjectArgs {
 /// Flags of every single fault.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct SingleArgs {
-    /// End the fault after this time [default: 30s with --via; until `heal` for kill, pause, cut and power-off of a host; else the fault's own]
+    /// End the fault after this time [default: 30s with --via; until `heal` for kill, pause, cut and power-off of a host or zone; else the fault's own]
     #[arg(long = "for", value_name = "DURATION", value_parser = duration)]
     pub(crate) length: Option<Duration>,
     /// The namespace of the pods [default: default]
@@ -106,7 +106,7 @@ pub(crate) struct SingleArgs {
 /// The victim of a manual fault.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct VictimArgs {
-    /// `leader`, `follower`, a host like m1 or w2, pod/NAME, pod/KEY=VALUE for one such pod, or pods/SELECTOR for all
+    /// `leader`, `follower`, a host like m1 or w2, zone/NAME, pod/NAME, pod/KEY=VALUE for one such pod, or pods/SELECTOR for all
     pub(crate) victim: String,
     #[command(flatten)]
     pub(crate) folder: FolderArgs,
@@ -154,7 +154,7 @@ pub(crate) struct RunArgs {
     /// Whether to judge Kontiki itself too, under its own clients [default: true without a file]
     #[arg(long, value_name = "BOOL")]
     pub(crate) promises: Option<bool>,
-    /// Which faults, by name (`kontiki chaos list`), `machines` for the loss of whole machines, `sick-machines` for machines that work badly, `harmless` for disturbances that must cost nothing, `cuts` for all cuts between clients, nodes and masters, `traffic` for those under load from outside, `applications` for those without masters, `overload` for a tenant's excesses, or `all` for the others that this cluster can take
+    /// Which faults, by name (`kontiki chaos list`), `machines` for the loss of whole machines, `sick-machines` for machines that work badly, `harmless` for disturbances that must cost nothing, `cuts` for all cuts between clients, nodes and masters, `traffic` for those under load from outside, `applications` for those without masters, `overload` for a tenant's excesses, `zones` for the loss of a zone, or `all` for the others that this cluster can take
     #[arg(long, value_delimiter = ',', default_value = faults::DEFAULT)]
     pub(crate) faults: Vec<String>,
     /// The duration of the run; overloads or machines-busy share it equally

@@ -45,6 +45,7 @@ pub(crate) mod step;
 pub(crate) mod traffic;
 pub(crate) mod upgrade;
 pub(crate) mod victims;
+pub(crate) mod zones;
 
 /// The environment variable by which the containers of a run are found on their hosts.
 pub(crate) const POD_VARIABLE: &str = "KONTIKI_CHAOS";
@@ -84,6 +85,8 @@ pub(crate) enum Target {
     Holder(traffic::Entry),
     /// All workers that are not masters; in a cluster without such, the masters that run pods.
     Nodes,
+    /// All hosts of one zone.
+    Zone,
     /// All hosts at once.
     Every,
     /// All hosts, one after the other: masters, of them the leader last, then workers.
@@ -156,6 +159,8 @@ pub(crate) enum Action {
 pub(crate) enum Lost {
     /// All, both ways, with every other host.
     All,
+    /// All, both ways, with every host that is not a victim too.
+    BeyondVictims,
     /// All that it should receive; what it sends arrives.
     Incoming,
     /// All, both ways, with one other master only.
@@ -236,6 +241,7 @@ impl Fault {
             Action::LimitCpu(_) => cgroup::lacks(cluster, Short::Cpu),
             Action::SlowDisk(_) => cgroup::lacks(cluster, Short::Disk),
             Action::NoQuorum(_) => no_quorum::lacks(cluster),
+            Action::Delay => (!delay::is_available()).then(|| format!("it lacks {}", delay::NEEDS)),
             _ if self.is_of_traffic() => self.lacks_for_traffic(cluster),
             _ => None,
         };
@@ -326,6 +332,7 @@ pub(crate) fn named() -> impl Iterator<Item = &'static Fault> {
         .chain(traffic::ALL)
         .chain(no_quorum::ALL)
         .chain(overload::ALL)
+        .chain(zones::ALL)
         .chain(BY_VICTIM)
 }
 
@@ -340,6 +347,7 @@ pub fn suggestions(argument: &str) -> Vec<&'static str> {
         overload::GROUP,
         sick::GROUP,
         traffic::GROUP,
+        zones::GROUP,
     ];
     match argument {
         "fault" => named().map(|fault| fault.name).collect(),

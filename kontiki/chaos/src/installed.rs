@@ -62,6 +62,10 @@ impl Kind {
 pub(crate) async fn run(kind: Kind, args: &FaultArgs, via: &str, say: &mut dyn FnMut(&str)) -> Result<()> {
     let seconds = seconds(args.single.length.unwrap_or(DEFAULT_LENGTH))?;
     ensure!(!via.trim().is_empty(), Usage("--via is empty: write it like 'ssh root@{address}'".into()));
+    ensure!(
+        !args.victim.victim.starts_with("zone/"),
+        Usage("--via hits one machine: name one, or rehearse the loss of a zone with `kontiki up --zones`".into())
+    );
     let access = connect(args)?;
     let inventory = Inventory::read(&access).await?;
     let victim = inventory.victim(&args.victim.victim)?;

@@ -77,6 +77,11 @@ impl Filter {
         let new = |from: &[Group], direction, packets| Self::new(cluster, victims, from, direction, packets);
         Some(match action {
             Action::Filter(Lost::All) | Action::Freeze => new(EVERYBODY, Direction::Both, Packets::All),
+            Action::Filter(Lost::BeyondVictims) => {
+                let mut filter = new(EVERYBODY, Direction::Both, Packets::All);
+                filter.links.retain(|(_, other)| victims.iter().all(|victim| victim != other.name()));
+                filter
+            }
             Action::Filter(Lost::Incoming) => new(EVERYBODY, Direction::In, Packets::Traffic),
             Action::Filter(Lost::Some(percent)) => new(EVERYBODY, Direction::Both, Packets::Some(percent)),
             Action::Filter(Lost::WithOneMaster) => {

@@ -4,7 +4,7 @@
 //! different kinds and hit different hosts. Two masters may be hit of three. Nothing is promised of writes then, and nothing is
 //! counted on that needs a majority ([`crate::oracles::evidence::Evidence::without_majority`]).
 
-use kontiki_access::etcd::voters_among;
+use kontiki_access::cluster::Cluster;
 
 use crate::faults::{Action, Fault, Target, cuts::Group};
 
@@ -12,6 +12,8 @@ use crate::faults::{Action, Fault, Target, cuts::Group};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Size {
     pub(crate) masters: usize,
+    /// The masters that vote when all are healthy.
+    pub(crate) voters: usize,
     /// The hosts that run pods, masters among them.
     pub(crate) workers: usize,
     /// Whether a fault of a worker may hit a master's host.
@@ -19,9 +21,24 @@ pub(crate) struct Size {
 }
 
 impl Size {
+    /// The hosts of a cluster.
+    pub(crate) fn of(cluster: &Cluster) -> Self {
+        Self {
+            masters: cluster.masters().count(),
+            voters: cluster.voters(),
+            workers: cluster.workers().count(),
+            masters_run_pods: cluster.masters().any(|host| host.worker),
+        }
+    }
+
+    /// How many masters include a majority of the voters, whichever of them are spares.
+    pub(crate) fn majority(self) -> usize {
+        self.masters - self.spare()
+    }
+
     /// How many masters may be gone while the others go on, even if all that are gone were voters.
     pub(crate) fn spare(self) -> usize {
-        voters_among(self.masters).saturating_sub(1) / 2
+        self.voters.saturating_sub(1) / 2
     }
 }
 
@@ -35,7 +52,7 @@ pub(crate) fn may_overlap(first: &Fault, second: &Fault, size: Size) -> bool {
         // A cut must go unnoticed, which a second fault would spoil.
         && faults.iter().all(|fault| fault.cut().is_none() && !fault.is_of_traffic() && fault.second().is_none())
         && faults.iter().all(|fault| fault.target != Target::Each && fault.load().is_none() && !fault.is_of_machines())
-        && faults.iter().all(|fault| !fault.is_harmless())
+        && faults.iter().all(|fault| !fault.is_harmless() && fault.target != Target::Zone)
         && faults.iter().filter(|fault| is_moved(fault)).count() < 2
         && on_workers <= size.workers
         // Whoever hits most masters leaves none to another fault.
@@ -55,7 +72,8 @@ pub(crate) fn masters_taken(fault: &Fault, size: Size) -> usize {
         _ if fault.is_of_path() => 0,
         (_, Action::Cut(cut)) if cut.from == Group::Nodes => 0,
         (Target::Leader | Target::Follower | Target::Master | Target::EachMaster | Target::Each, _) => 1,
-        (Target::Majority, _) => size.masters - size.spare(),
+        (Target::Zone, _) => size.spare(),
+        (Target::Majority, _) => size.majority(),
         (Target::Masters, _) => size.masters,
     }
 }
@@ -79,7 +97,7 @@ mod tests {
     use super::*;
     use crate::faults::{ALL, find};
 
-    const USUAL: Size = Size { masters: 3, workers: 2, masters_run_pods: false };
+    const USUAL: Size = Size { masters: 3, voters: 3, workers: 2, masters_run_pods: false };
 
     #[test]
     fn pairs_are_those_of_which_each_can_be_made_and_shown() {
@@ -110,7 +128,7 @@ mod tests {
 
     #[test]
     fn a_worker_that_is_also_a_master_counts_as_both() {
-        let machines = Size { masters: 3, workers: 3, masters_run_pods: true };
+        let machines = Size { masters: 3, voters: 3, workers: 3, masters_run_pods: true };
         for (first, second, may) in [
             ("kill-leader", "agent-kill", true),
             ("kill-leader", "reboot-worker", true),

@@ -7,12 +7,13 @@ use kontiki_local_cluster::{
     power::{self, RunDir},
 };
 
-use super::{Action, BY_VICTIM, Fault, no_quorum::Second, record::Undo};
+use super::{Action, BY_VICTIM, Fault, Target, no_quorum::Second, record::Undo};
 
 impl Fault {
     /// Whether the agent's directory `run` is lost unless `--keep-run-dir` is given.
     pub(crate) fn loses_run_dir(&self) -> bool {
-        self.second().is_some_and(Second::cuts_power) || (self.action == Action::PowerOff && BY_VICTIM.contains(self))
+        let is_power_off = self.action == Action::PowerOff && (BY_VICTIM.contains(self) || self.target == Target::Zone);
+        is_power_off || self.second().is_some_and(Second::cuts_power)
     }
 }
 

@@ -170,7 +170,7 @@ mod tests {
     #[test]
     fn two_at_once_begin_one_in_the_other_and_every_fault_still_comes() {
         let faults: Vec<&'static Fault> = crate::faults::ALL.iter().collect();
-        let size = Size { masters: 3, workers: 2, masters_run_pods: false };
+        let size = Size { masters: 3, voters: 3, workers: 2, masters_run_pods: false };
         for seed in 0..200 {
             let schedule = draw(seed, &faults, MINUTE * 10, QUIET, |a, b| pair(a, b, size)).unwrap();
             let named: BTreeSet<&str> = schedule.iter().map(|one| one.fault.name).collect();

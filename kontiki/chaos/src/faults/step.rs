@@ -15,6 +15,7 @@ use super::{
     delay,
     pods::{PodFault, network, stress},
     schedule::Planned,
+    zones,
 };
 use crate::fields::{self, duration, optional_duration};
 
@@ -43,11 +44,12 @@ pub(crate) struct Step {
     pub(crate) with: Options,
 }
 
-/// A host, or pods. A fault of a host hits the hosts of the pods.
+/// A host, a zone, or pods. A fault of a host hits the hosts of the pods.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Victim {
     pub(crate) host: Option<String>,
+    pub(crate) zone: Option<String>,
     /// Each as `NAME` or `NAMESPACE/NAME`.
     pub(crate) pods: Vec<String>,
     #[serde(deserialize_with = "fields::selector")]
@@ -71,7 +73,7 @@ pub(crate) struct Options {
     /// For pod-loss: the share of packets to drop
     #[arg(long)]
     pub(crate) percent: Option<f64>,
-    /// For delay and pod-delay: how long each packet is held
+    /// For delay, zone-delay and pod-delay: how long each packet is held
     #[arg(long, value_parser = kontiki_host::flags::duration)]
     #[serde(with = "optional_duration")]
     pub(crate) delay: Option<Duration>,
@@ -112,7 +114,10 @@ pub(crate) struct Options {
 }
 
 impl Step {
+    /// If the victim is a zone, a fault of a host stands for its counterpart.
     pub(crate) fn new(fault: &'static Fault, victim: Option<Victim>, lasts: Option<Duration>) -> Self {
+        let names_zone = victim.as_ref().is_some_and(|victim| victim.zone.is_some());
+        let fault = zones::counterpart(fault).filter(|_| names_zone).unwrap_or(fault);
         Self { fault, victim, lasts, after: Duration::ZERO, beside: false, pick: None, with: Options::default() }
     }
 
@@ -135,6 +140,15 @@ impl Step {
             return Ok(());
         };
         victim.check(self.fault.of_pods().is_some()).context("victim")?;
+        if let Some(zone) = &victim.zone {
+            ensure!(
+                target == Target::Zone,
+                "victim: {name} cannot hit a zone: use zone-cut, zone-delay or zone-power-off"
+            );
+            return cluster.map_or(Ok(()), |cluster| zones::hosts(cluster, zone).map(drop)).context("victim");
+        }
+        ensure!(target != Target::Zone, "victim: {name} hits a zone, so give one; on the command line, like zone/a");
+
         let hits_one = matches!(target, Target::Master | Target::EachMaster | Target::Worker)
             || matches!(action, Action::Clock(Moved::Jumps) | Action::LimitMemory | Action::SlowDisk(_));
         ensure!(hits_one || self.fault.of_pods().is_some(), "victim: {name} chooses its own, so leave this out");
@@ -150,11 +164,25 @@ impl Step {
 }
 
 impl Victim {
+    /// Whether it names a host or a zone, and no pods.
+    pub(crate) fn is_of_hosts(&self) -> bool {
+        self.host.is_some() || self.zone.is_some()
+    }
+
     fn check(&self, needs_pods: bool) -> Result<()> {
-        let ways = [self.host.is_some(), !self.pods.is_empty(), self.labels.is_some(), self.command.is_some()];
-        ensure!(ways.into_iter().filter(|way| *way).count() == 1, "give one of host, pods, labels and command");
+        let ways = [
+            self.host.is_some(),
+            self.zone.is_some(),
+            !self.pods.is_empty(),
+            self.labels.is_some(),
+            self.command.is_some(),
+        ];
+        ensure!(ways.into_iter().filter(|way| *way).count() == 1, "give one of host, zone, pods, labels and command");
         let is_of_pods = needs_pods || self.count.is_some() || !self.namespaces.is_empty();
-        ensure!(self.host.is_none() || !is_of_pods, "name pods instead of a host; on the command line, like pod/web");
+        ensure!(
+            !self.is_of_hosts() || !is_of_pods,
+            "name pods instead of a host or zone; on the command line, like pod/web"
+        );
         self.selector().map(drop)
     }
 
@@ -163,10 +191,11 @@ impl Victim {
     }
 }
 
-/// The command line's form: `HOST`, `pod/NAME`, `pod/KEY=VALUE` for one pod, or `pods/SELECTOR` for all.
+/// The command line's form: `HOST`, `zone/NAME`, `pod/NAME`, `pod/KEY=VALUE` for one pod, or `pods/SELECTOR` for all.
 impl From<&str> for Victim {
     fn from(text: &str) -> Self {
         match text.split_once('/') {
+            Some(("zone", name)) => Self { zone: Some(name.into()), ..Self::default() },
             Some(("pod", name)) if !name.contains('=') => Self { pods: vec![name.into()], ..Self::default() },
             Some(("pod", labels)) => {
                 Self { labels: Some(labels.into()), count: NonZeroUsize::new(1), ..Self::default() }

@@ -2,17 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use kontiki_access::{
-    cluster::{Cluster, Host},
-    etcd::voters_among,
-};
+use kontiki_access::cluster::{Cluster, Host};
 
-use super::Target;
-
-/// How many of so many masters include a majority of the voters, whichever of them are spares.
-fn majority(masters: usize) -> usize {
-    masters - voters_among(masters).saturating_sub(1) / 2
-}
+use super::{Target, overlap::Size};
 
 /// The hosts, in the order in which they are hit; `pick` chooses where one of several is. None, while nobody leads whom that
 /// takes, or while another fault has those that it would be.
@@ -47,11 +39,16 @@ pub(crate) fn victims(
         Target::Nodes if cluster.workers().all(|host| host.master) => names(cluster.workers().collect()),
         Target::Nodes => names(cluster.workers().filter(|host| !host.master).collect()),
         Target::Majority => {
-            let others = majority(masters.len()) - 1;
+            let others = Size::of(cluster).majority() - 1;
             std::iter::once(leader?.to_owned()).chain(followers.into_iter().take(others)).collect()
         }
         Target::Masters => masters,
         Target::Worker => one(names(cluster.workers().collect())),
+        Target::Zone => {
+            let zones = cluster.zones().into_iter().map(|zone| cluster.hosts_in(zone));
+            let free = Vec::from_iter(zones.filter(|hosts| hosts.iter().all(|host| !taken.contains(host))));
+            free.get(super::picked(pick, free.len()))?.clone()
+        }
         // Only the clients know.
         Target::Holder(_) => return None,
         Target::Each => {
@@ -71,7 +68,13 @@ mod tests {
 
     #[test]
     fn a_majority_leaves_too_few_masters_for_a_quorum_even_if_all_of_them_vote() {
+        let cluster = |masters| Cluster::plan("/tmp/a".into(), 7, 40_000, masters, 0, false);
+        let majority = |masters| Size::of(&cluster(masters)).majority();
         assert_eq!([1, 2, 3, 4, 5, 6, 7].map(majority), [1, 2, 2, 3, 3, 4, 5]);
+
+        let mut with_three_voters = cluster(5);
+        with_three_voters.deal_zones(&["a", "a", "a", "b", "c"].map(str::to_owned));
+        assert_eq!(Size::of(&with_three_voters).majority(), 4);
     }
 
     #[test]

@@ -339,10 +339,13 @@ impl Evidence {
         times.sort_unstable();
         let mut windows: Vec<(Instant, Instant)> = Vec::new();
         for pair in times.windows(2) {
-            let under_way = taking.iter().filter(|one| one.began <= pair[0] && pair[1] <= one.healed);
+            let under_way = Vec::from_iter(taking.iter().filter(|one| one.began <= pair[0] && pair[1] <= one.healed));
+            // However many masters one zone has, they are a minority of the voters.
+            let is_one_zone = matches!(under_way[..], [only] if only.planned.fault.target == Target::Zone);
             // The hosts of masters are called m1, m2 and so on.
-            let gone: BTreeSet<_> = under_way.flat_map(|one| &one.hosts).filter(|host| host.starts_with('m')).collect();
-            if gone.len() <= self.size.spare() {
+            let gone: BTreeSet<_> =
+                under_way.iter().flat_map(|one| &one.hosts).filter(|host| host.starts_with('m')).collect();
+            if is_one_zone || gone.len() <= self.size.spare() {
                 continue;
             }
             match windows.last_mut() {
@@ -442,7 +445,7 @@ pub(crate) mod sample {
 
             asked: vec![Probe::parse("web=true").unwrap()],
             probes: vec![Probed { name: "web".into(), samples: looks(epoch, 200) }],
-            ..Evidence::new(Limits::default(), Size { masters: 3, workers: 1, masters_run_pods: false })
+            ..Evidence::new(Limits::default(), Size { masters: 3, voters: 3, workers: 1, masters_run_pods: false })
         }
     }
 

@@ -341,7 +341,8 @@ impl<'a> Driver<'a> {
         leader: &str,
         term: u64,
     ) -> Result<Option<(String, Duration)>> {
-        if !injection.fault.unseats || injection.hosts.iter().all(|host| host != leader) {
+        let may_take_quorum = injection.fault.target == Target::Zone && !self.cluster.may_lose_any_zone();
+        if !injection.fault.unseats || may_take_quorum || injection.hosts.iter().all(|host| host != leader) {
             return Ok(None);
         }
         let another = async {

@@ -1,4 +1,4 @@
-//! Single faults: a scenario of one step, or a fault of a host that lasts until `kontiki chaos heal`.
+//! Single faults: a scenario of one step, or a fault of a host or zone that lasts until `kontiki chaos heal`.
 
 use std::{path::Path, time::Duration};
 
@@ -26,7 +26,8 @@ use crate::{
         injection::Injection,
         power, process,
         record::{self, Undo},
-        step::{Step, Victim},
+        step::{DURATION_MAX, Step, Victim},
+        zones,
     },
     observer::Observer,
     scenario::Scenario,
@@ -48,7 +49,7 @@ pub(crate) fn list(output: Output, say: &mut dyn FnMut(&str)) {
     }
 }
 
-/// Injects the first fault if the victim is a host, and the second if it is pods.
+/// Injects the first fault if the victim is a host or a zone, and the second if it is pods.
 pub(crate) async fn inject(
     [of_host, of_pods]: [&str; 2],
     args: &VictimArgs,
@@ -57,7 +58,8 @@ pub(crate) async fn inject(
     say: &mut dyn FnMut(&str),
 ) -> Result<()> {
     let victim = Victim::from(args.victim.as_str());
-    let is_host = victim.host.is_some();
+    let zone = victim.zone.clone();
+    let is_host = victim.is_of_hosts();
     let step = Step::new(faults::parse(if is_host { of_host } else { of_pods })?, Some(victim), single.length);
     if !is_host || single.length.is_some() {
         return timed(step, single, keep_run_dir, &args.folder.dir, say).await;
@@ -71,8 +73,15 @@ pub(crate) async fn inject(
     let is_worker = cluster.hosts.iter().any(|host| host.name == args.victim && !host.master);
     let leader =
         if is_worker { None } else { retry(TIMEOUT, PAUSE, async || observer.leader().context(NO_LEADER)).await.ok() };
-    let name = host_name(&cluster, &args.victim, leader.as_ref().map(|(leader, _)| leader.as_str()))?;
-    let mut injection = Injection::prepare(&cluster, step.fault, vec![name.clone()], Duration::ZERO, 0).await?;
+    let hosts = match &zone {
+        Some(zone) => cluster.hosts_in(zone),
+        None => vec![host_name(&cluster, &args.victim, leader.as_ref().map(|(leader, _)| leader.as_str()))?],
+    };
+    let listed = faults::abridged(&hosts);
+    let name = zone.map(|zone| format!("Zone {zone} ({listed})")).unwrap_or(listed);
+
+    // The kernel removes a filter soon after this length, and this one has to last until `heal`.
+    let mut injection = Injection::prepare(&cluster, step.fault, hosts.clone(), DURATION_MAX, 0).await?;
     injection.run_dir = power::run_dir(keep_run_dir);
     injection.inject(&cluster, &access).await?;
     if single.output == Output::Json {
@@ -82,13 +91,13 @@ pub(crate) async fn inject(
     let (what, undo) = match step.fault.action {
         Action::Kill => ("was killed", "start it again"),
         Action::Pause => ("is paused", "resume it"),
-        Action::Unplug => ("is cut off", "reconnect it"),
+        Action::Unplug | Action::Filter(_) => ("is cut off", "reconnect it"),
         _ => ("was powered off", "boot it"),
     };
-    if let Some((_, term)) = leader.filter(|(leader, _)| *leader == name) {
+    if let Some((_, term)) = leader.filter(|(leader, _)| hosts.contains(leader)) {
         say(&format!("{name} {what}; it led term {term}."));
         let began = Instant::now();
-        let successor = || observer.leader().filter(|(other, now)| *other != name && *now > term);
+        let successor = || observer.leader().filter(|(other, now)| !hosts.contains(other) && *now > term);
         say(&match retry(TIMEOUT, PAUSE, async || successor().context(NO_LEADER)).await {
             Ok((other, term)) => format!("{other} leads term {term} after {:.2} s.", began.elapsed().as_secs_f64()),
             Err(_) => format!("No other master leads after {} s.", TIMEOUT.as_secs()),
@@ -131,7 +140,7 @@ pub(crate) async fn timed(
 
 /// The cluster of a directory, if the step suits it and the flags.
 fn cluster_for(step: &Step, args: &SingleArgs, dir: &Path) -> Result<Cluster> {
-    if args.namespace.is_some() && step.victim.as_ref().is_none_or(|victim| victim.host.is_some()) {
+    if args.namespace.is_some() && step.victim.as_ref().is_none_or(Victim::is_of_hosts) {
         return Err(Usage("--namespace is for pods: name one like pod/web, or leave it out".into()).into());
     }
     let cluster = cluster(dir)?;
@@ -139,18 +148,26 @@ fn cluster_for(step: &Step, args: &SingleArgs, dir: &Path) -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// Undoes the power cut of one host.
+/// Undoes the power cut of one host, or of the hosts of a zone.
 pub(crate) fn power_on(args: &VictimArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
-    let (cluster, host) = (cluster(&args.folder.dir)?, &args.victim);
+    let cluster = cluster(&args.folder.dir)?;
+    let mut hosts = match Victim::from(args.victim.as_str()).zone {
+        Some(zone) => zones::hosts(&cluster, &zone).map_err(Usage::of)?,
+        None => vec![args.victim.clone()],
+    };
+
     let _held = record::hold_with_timeout(&cluster)?.context(preflight::BUSY)?;
-    if !record::load(&cluster)?.contains(&Undo::PowerOn(host.clone())) {
-        return Err(Usage(format!(
-            "{host} is not off: name a host that `kontiki chaos power-off` has hit without --for"
-        ))
-        .into());
+    let unhealed = record::load(&cluster)?;
+    hosts.retain(|host| unhealed.contains(&Undo::PowerOn(host.clone())));
+    if hosts.is_empty() {
+        let fix = "name a host or zone that `kontiki chaos power-off` has hit without --for";
+        return Err(Usage(format!("{} is not off: {fix}", args.victim)).into());
     }
-    record::heal_one(&cluster, &power::boot(&cluster, host))?;
-    say(&format!("{host} has power, and its processes are started."));
+
+    record::heal_one(&cluster, &Vec::from_iter(hosts.iter().flat_map(|host| power::boot(&cluster, host))))?;
+    for host in hosts {
+        say(&format!("{host} has power, and its processes are started."));
+    }
     Ok(())
 }
 

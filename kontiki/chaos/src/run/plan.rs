@@ -16,8 +16,8 @@ use crate::{
         pods::PodFault,
         schedule::{self, Planned},
         sick,
-        step::{DURATION_MAX, Step, in_sequence},
-        traffic,
+        step::{DURATION_MAX, Options, Step, in_sequence},
+        traffic, zones,
     },
     oracles::evidence::Limits,
     scenario::Scenario,
@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// Stands in where there is no cluster.
-const USUAL_SIZE: Size = Size { masters: 3, workers: 2, masters_run_pods: false };
+const USUAL_SIZE: Size = Size { masters: 3, voters: 3, workers: 2, masters_run_pods: false };
 
 /// A checked plan.
 pub(crate) struct Plan {
@@ -91,7 +91,7 @@ impl Plan {
         }
         scenario.checks.iter_mut().for_each(|check| check.namespace = Some(namespace.clone()));
         let schedule = scenario.steps.iter().map(Step::planned).collect();
-        Ok(Self { seed, scenario, schedule, size: cluster.map_or(USUAL_SIZE, size), repeat: String::new() })
+        Ok(Self { seed, scenario, schedule, size: cluster.map_or(USUAL_SIZE, Size::of), repeat: String::new() })
     }
 
     /// Whether its faults are those of machines, which never share a run with others.
@@ -122,7 +122,7 @@ fn generate(
 ) -> Result<Scenario> {
     let faults = chosen(&args.faults, |fault| refusal(fault, lacks(cluster?, fault), machine(fault, cluster?)))?;
     check_machines(&faults, &args.measure_at, cluster)?;
-    let size = cluster.map_or(USUAL_SIZE, size);
+    let size = cluster.map_or(USUAL_SIZE, Size::of);
     let pair = |one, other| if args.at_once > 1 { overlap::pair(one, other, size) } else { None };
     if args.at_once > 1 {
         goes_in_pairs(&faults, pair)?;
@@ -135,7 +135,8 @@ fn generate(
     let deck: Vec<_> = faults.iter().flat_map(|fault| std::iter::repeat_n(*fault, turns(fault))).collect();
     let step = |Planned { at, fault, lasts, pick, .. }| {
         let victim = args.victim.as_deref().filter(|_| fault.target == Target::EachMaster).map(Into::into);
-        Step { after: at, pick: Some(pick), ..Step::new(fault, victim, Some(lasts)) }
+        let with = Options { delay: (fault.action == Action::Delay).then_some(zones::DELAY), ..Options::default() };
+        Step { after: at, pick: Some(pick), with, ..Step::new(fault, victim, Some(lasts)) }
     };
     let steps = schedule::draw(seed, &deck, args.length, args.interval, pair)?.into_iter().map(step).collect();
     Ok(Scenario { steps: in_sequence(steps), length: args.length, promises: true, ..Scenario::default() })
@@ -177,7 +178,7 @@ fn check(
         let needs_layout = step.victim.is_none()
             || fault.cut().is_some()
             || fault.is_harmless()
-            || (*promises && fault.is_of_machines());
+            || (*promises && (fault.is_of_machines() || fault.target == Target::Zone));
         let lacking =
             cluster.and_then(|it| refusal(fault, lacks(it, fault).filter(|_| needs_layout), machine(fault, it)));
         lacking.map_or(Ok(()), |reason| Err(Usage(reason)))?;
@@ -209,6 +210,7 @@ fn chosen(names: &[String], lacks: impl Fn(&Fault) -> Option<String>) -> Result<
         (traffic::GROUP, traffic::ALL),
         (no_quorum::GROUP, no_quorum::ALL),
         (overload::GROUP, overload::ALL),
+        (zones::GROUP, zones::ALL),
     ];
     let groups = [[("all", faults::ALL), (cuts::GROUP, cuts::ALL)].as_slice(), &under_load].concat();
     let named_groups = groups.iter().filter(|(group, _)| names.iter().any(|name| name == group));
@@ -271,12 +273,6 @@ fn check_victim(victim: &str, faults: &[&'static Fault], cluster: Option<&Cluste
     Ok(())
 }
 
-/// The hosts of a cluster.
-fn size(cluster: &Cluster) -> Size {
-    let masters_run_pods = cluster.masters().any(|host| host.worker);
-    Size { masters: cluster.masters().count(), workers: cluster.workers().count(), masters_run_pods }
-}
-
 /// Two at once were asked for: at least two of the faults must go together on this cluster.
 fn goes_in_pairs(
     faults: &[&'static Fault],
@@ -295,8 +291,11 @@ fn goes_in_pairs(
 
 /// What a cluster lacks for a fault.
 fn lacks(cluster: &Cluster, fault: &Fault) -> Option<String> {
-    let (masters, workers) = (cluster.masters().count(), cluster.workers().count());
-    if (fault.is_of_machines() || fault.is_harmless()) && (masters < 3 || !size(cluster).masters_run_pods) {
+    let Size { masters, workers, masters_run_pods, .. } = Size::of(cluster);
+    if fault.target == Target::Zone {
+        return zones::lacks(cluster);
+    }
+    if (fault.is_of_machines() || fault.is_harmless()) && (masters < 3 || !masters_run_pods) {
         return Some("a cluster of `kontiki up --machines 3`".to_owned());
     }
     if masters < fault.masters_min() {
@@ -306,7 +305,7 @@ fn lacks(cluster: &Cluster, fault: &Fault) -> Option<String> {
         return Some("a worker that is not a master, and this cluster has none".to_owned());
     }
     // Such a cut has to go unnoticed, and here it would also separate pods. The partitions do that.
-    if size(cluster).masters_run_pods && fault.cut().is_some_and(|cut| cut.from != cuts::Group::Clients) {
+    if masters_run_pods && fault.cut().is_some_and(|cut| cut.from != cuts::Group::Clients) {
         return Some("masters that run no pods (`machine-cut` cuts a whole machine from its peers)".to_owned());
     }
     if (matches!(fault.target, Target::Holder(_)) || fault.second().is_some()) && workers < 2 {
@@ -510,6 +509,21 @@ mod tests {
         assert!(plan.schedule.iter().all(|one| one.lasts == one.fault.lasts));
         let role = |name| faults::find(name).unwrap().role(&machines, "m1");
         assert_eq!([role("harmless-agent-pause"), role("harmless-master-pause")], ["agent", "server"]);
+    }
+
+    #[test]
+    fn the_faults_of_zones_need_three_of_them_and_are_no_part_of_all() {
+        let mut zoned = cluster(3, 1);
+        let zones = ["a", "b", "c"].map(str::to_owned);
+        assert!(refusal(&args(&["zones"]), &zoned).contains("this cluster has no zones"));
+        zoned.deal_zones(&zones[..2]);
+        assert!(refusal(&args(&["zone-cut"]), &zoned).contains("one zone holds the quorum"));
+
+        zoned.deal_zones(&zones);
+        assert_eq!(refusal(&args(&["zone-cut", "zone-power-off"]), &zoned), "");
+        let all = RunArgs { length: Duration::from_secs(600), ..args(&["all"]) };
+        let schedule = |cluster: &Cluster| Plan::read(&all, Some(cluster), able, || 0).unwrap().schedule;
+        assert_eq!(schedule(&zoned), schedule(&cluster(3, 1)));
     }
 
     /// A machine that lacks nothing.

@@ -9,11 +9,13 @@ use tokio::time::sleep_until;
 use super::Driver;
 use crate::{
     faults::{
+        Target,
         cuts::Direction,
         delay::{Line, Netem, Rule},
         drain,
         record::{self, Undo},
         step::Step,
+        zones,
     },
     oracles::evidence::Injected,
 };
@@ -21,12 +23,7 @@ use crate::{
 impl Driver<'_> {
     pub(super) async fn delay(&self, step: &Step, hosts: Vec<String>, leader: String) -> Result<Injected> {
         let netem = step.with.queue().and_then(|words| Netem::parse(&words)).context("it has no delay")?;
-        let sides = [("POSTROUTING -o eth0", Direction::In), ("PREROUTING -i eth0", Direction::Out)];
-        let sides = sides.into_iter().filter(|(_, spared_by)| *spared_by != step.with.direction());
-        let families = if self.cluster.is_dual_stack() { &[true, false][..] } else { &[true] };
-        let rules = sides
-            .flat_map(|(words, _)| families.iter().map(|is_ipv4| Rule { is_ipv4: *is_ipv4, words: words.to_owned() }));
-        let rules = Vec::from_iter(rules);
+        let rules = self.delay_rules(step, &hosts).await?;
 
         let began = Instant::now();
         let id = rand::random_range(1000..8000);
@@ -44,6 +41,27 @@ impl Driver<'_> {
         });
         let proof = proofs.collect();
         self.heal_hosts(step, (hosts, leader), began, &undo, proof)
+    }
+
+    /// Selects all packets of a host's link, or for a zone those that cross its border.
+    async fn delay_rules(&self, step: &Step, hosts: &[String]) -> Result<Vec<Rule>> {
+        let peers = if step.fault.target == Target::Zone {
+            let beyond = zones::addresses_beyond(self.cluster, &self.session.kube, hosts).await;
+            beyond.context("cannot list the nodes, whose pods' addresses it needs")?
+        } else {
+            let ipv6 = self.cluster.is_dual_stack().then_some("::/0");
+            std::iter::once("0.0.0.0/0").chain(ipv6).map(str::to_owned).collect()
+        };
+
+        let mut rules = Vec::new();
+        for (side, spared_by) in [("POSTROUTING -o eth0 -d", Direction::In), ("PREROUTING -i eth0 -s", Direction::Out)]
+        {
+            if spared_by != step.with.direction() {
+                let rule = |peer: &String| Rule { is_ipv4: !peer.contains(':'), words: format!("{side} {peer}") };
+                rules.extend(peers.iter().map(rule));
+            }
+        }
+        Ok(rules)
     }
 
     pub(super) async fn drain(&self, step: &Step, hosts: Vec<String>, leader: String) -> Result<Injected> {

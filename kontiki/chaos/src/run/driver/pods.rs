@@ -55,8 +55,12 @@ impl Driver<'_> {
         Ok(Injected::healed_now(planned, names, began, proof, (before, leader())))
     }
 
-    /// The hosts or the role that a victim names, or else the hosts of its pods.
+    /// The hosts or the role that a victim names, or else the hosts of its zone or its pods.
     pub(super) async fn hosts(&self, victim: &Victim, pick: u64) -> Result<Vec<String>> {
+        if let Some(zone) = &victim.zone {
+            return Ok(self.cluster.hosts_in(zone));
+        }
+
         let mut names = self.names(victim).await?;
         let is_host = |name: &String| self.cluster.hosts.iter().any(|host| host.name == *name);
         if victim.host.is_none() && !(victim.command.is_some() && names.iter().all(is_host)) {
