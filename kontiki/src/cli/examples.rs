@@ -6,6 +6,7 @@ use clap::Command;
 const EXAMPLES: &str = "\
 sudo kontiki up
 sudo kontiki up --masters 1 --workers 3
+sudo kontiki up --masters 5 --zones a,b,c
 sudo kontiki up --publish 8080:80 --registry 5001
 sudo kontiki stop
 sudo kontiki down
@@ -85,6 +86,7 @@ kontiki chaos list
 sudo kontiki chaos kill leader
 sudo kontiki chaos pause follower --for 10s
 sudo kontiki chaos cut w1 --for 30s
+sudo kontiki chaos cut zone/a
 sudo kontiki chaos power-off w2
 sudo kontiki chaos power-on w2
 sudo kontiki chaos heal
