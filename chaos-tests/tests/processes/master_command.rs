@@ -16,9 +16,9 @@ fn master(cluster: &Cluster, arguments: &str) -> Result<String, String> {
 }
 
 fn with_role(cluster: &Cluster, role: &str) -> Vec<String> {
-    let listing: Value = serde_json::from_str(&master(cluster, "list -o json").unwrap()).unwrap();
-    let items = listing["items"].as_array().unwrap().iter().filter(|item| item["role"] == role);
-    items.map(|item| item["name"].as_str().unwrap().to_owned()).collect()
+    let listing: Value = serde_json::from_str(&master(cluster, "list -o json").expect("a list")).expect("JSON");
+    let items = listing["items"].as_array().expect("items").iter().filter(|item| item["role"] == role);
+    items.map(|item| item["name"].as_str().expect("a name").to_owned()).collect()
 }
 
 fn until_listed(cluster: &Cluster, parts: &[&str]) {
@@ -30,7 +30,7 @@ fn until_listed(cluster: &Cluster, parts: &[&str]) {
 
 #[track_caller]
 fn is_refused(cluster: &Cluster, arguments: &str, advice: &str) {
-    let said = master(cluster, arguments).unwrap_err();
+    let said = master(cluster, arguments).expect_err("a refusal");
     assert!(said.contains(advice), "{said}");
 }
 

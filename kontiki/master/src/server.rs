@@ -198,6 +198,10 @@ async fn serve(
         Ok(store) => store,
         Err(loss) => return Ok(End::Lost(loss)),
     };
+    let mut tasks = JoinSet::new();
+    // The parts are told to end only after leadership is handed over.
+    let parts = CancellationToken::new();
+    tasks.spawn(until_stopped(zone::run(store.clone(), master.name.clone(), args.zone.clone()).boxed(), parts.clone()));
     let (master_key, bundle) = (master_key::read(dir)?, keys.cluster_bundle());
     let dialer = DirectDialer::new(tls::kubelet_client(&bundle, &pki, &store)?);
     let tunnels = Tunnels::new(dialer.clone());
@@ -221,9 +225,7 @@ async fn serve(
     let backups = Arc::new(backups::Local::new(&store, master, master_key, args));
     let router = tunnels::routes::with_the_api(&tunnels, &join_service);
     let router = router.merge(api.audited(own_routes(&upgrades, &backups, &nodes, args)?));
-    let mut tasks = JoinSet::new();
-    // The parts are told to end only after leadership is handed over.
-    let parts = CancellationToken::new();
+    let chores = chores(&upgrades, backups, nodes);
     tasks.spawn(tunnels.close_after(apiserver::serve_tcp(listener, serving, router, parts.clone())).boxed());
     spawn_writers(&mut tasks, &assembly, &join_service, crashes, &parts)?;
     let service = join_service.clone();
@@ -236,18 +238,7 @@ async fn serve(
     tasks.spawn(upgrades.run(restart.clone(), args.disable_upgrade, parts.clone()).boxed());
     tasks.spawn(api_vip::run(store.clone(), args.api_vip, master.address, parts.clone()).boxed());
     tasks.spawn(role_events::run(store.role_changes(), api.clone(), master.name.clone(), parts.clone()).boxed());
-    let chores = [
-        zone::run(store.clone(), api.clone(), master.name.clone(), args.zone.clone()).boxed(),
-        announcement::run(join_service.clone(), nodes.clone()).boxed(),
-        credentials.run(valid).boxed(),
-        data_keys::check(store.clone(), dir.clone(), master_key).boxed(),
-        rejoin::remember_peers(dir.clone(), master.clone(), store.clone()).boxed(),
-        join::tie_breaker::renew(join_service.clone()).boxed(),
-        diverged::report(dir.clone(), master.name.clone(), api.clone()).boxed(),
-        damaged_files::report(store.clone(), master.name.clone(), api.clone()).boxed(),
-        backups::run(backups, api.clone()).boxed(),
-        crate::failure_metrics::run(api.clone(), store.clone()).boxed(),
-    ];
+    tasks.spawn(until_stopped(credentials.run(valid).boxed(), parts.clone()));
     tasks.extend(chores.map(|chore| until_stopped(chore, parts.clone())));
     tasks.extend(schedule.map(|schedule| snapshot_schedule::run(join_service.clone(), schedule, parts.clone())));
     tracing::info!(name = master.name, url = master.url(master.ports.api), "serving");
@@ -260,6 +251,25 @@ async fn serve(
     finish(tasks, &parts).await;
     api.flush_audit_log().await;
     stop_store(dir, &store, ended).await
+}
+
+/// The background work that needs no clean-up.
+fn chores(
+    Upgrades { dir, master, service }: &Upgrades,
+    backups: Arc<backups::Local>,
+    nodes: Arc<dyn NodeDialer>,
+) -> [BoxFuture<'static, Result<()>>; 8] {
+    let JoinService { store, api, master_key, .. } = &**service;
+    [
+        announcement::run(service.clone(), nodes).boxed(),
+        data_keys::check(store.clone(), dir.clone(), *master_key).boxed(),
+        rejoin::remember_peers(dir.clone(), master.clone(), store.clone()).boxed(),
+        join::tie_breaker::renew(service.clone()).boxed(),
+        diverged::report(dir.clone(), master.name.clone(), api.clone()).boxed(),
+        damaged_files::report(store.clone(), master.name.clone(), api.clone()).boxed(),
+        backups::run(backups, api.clone()).boxed(),
+        crate::failure_metrics::run(api.clone(), store.clone()).boxed(),
+    ]
 }
 
 /// Waits until the master is told to stop, or its store or one of its tasks ends.

@@ -1,38 +1,39 @@
 //! Gives the store this master's zone: that of `--zone`, or else the label of the Node with its name.
+//!
+//! The label is read from the local replica, since the voters are planned before the API is ready.
 
 use std::time::Duration;
 
 use anyhow::Result;
-use apiserver::ApiServer;
-use k8s_openapi::api::core::v1::Node;
+use apimachinery::stored::StoredObject;
 use kontiki_host::flags::ZONE_LABEL;
 use kontiki_pki::records::NODE_OBJECTS;
-use kube::{Api, ResourceExt as _};
-use store::Store;
+use store::{Error, Store, WatchRange};
 
-const POLL: Duration = Duration::from_secs(1);
+const RETRY: Duration = Duration::from_secs(1);
 
-/// Follows the label for as long as the master runs, unless there is a flag.
-pub(crate) async fn run(store: Store, api: ApiServer, name: String, flag: Option<String>) -> Result<()> {
+/// Follows the label until the store stops, unless there is a flag.
+pub(crate) async fn run(store: Store, name: String, flag: Option<String>) -> Result<()> {
     if let Some(zone) = flag {
         store.set_zone(&zone);
         return Ok(());
     }
 
-    let nodes: Api<Node> = Api::all(crate::components::reader(&api));
     let key = format!("{NODE_OBJECTS}{name}");
-    let mut known_revision = None;
+    let watch = || store.watch(WatchRange { key: key.clone().into(), ..WatchRange::default() });
+    let mut changes = watch();
     loop {
-        // The row says cheaply whether the Node has changed.
-        let revision = store.view().get(key.as_bytes()).map_or(0, |row| row.mod_revision);
-        if known_revision != Some(revision)
-            && api.is_ready()
-            && let Ok(node) = nodes.get_opt(&name).await
-        {
-            let label = node.as_ref().and_then(|node| node.labels().get(ZONE_LABEL));
-            store.set_zone(label.map_or("", String::as_str));
-            known_revision = Some(revision);
+        let row = store.view().get(key.as_bytes());
+        let node = row.and_then(|row| StoredObject::parse(&row.value, row.mod_revision, &[]).ok());
+        store.set_zone(node.as_ref().and_then(|node| node.header().label(ZONE_LABEL)).unwrap_or_default());
+
+        match changes.next().await {
+            Ok(_) => {}
+            Err(Error::Stopped) => return Ok(()),
+            Err(_) => {
+                store::polls::wait(RETRY).await;
+                changes = watch();
+            }
         }
-        store::polls::wait(POLL).await;
     }
 }

@@ -16,6 +16,8 @@ use crate::{
 const STOOD_STILL: Duration = Duration::from_secs(5);
 /// How long a spare that was never lost must be healthy before it gets a vote.
 const FIRST_WAIT: Duration = Duration::from_secs(1);
+/// The same for a spare without a zone among members with zones. It may be about to get one, and would look like a further zone.
+const ZONE_WAIT: Duration = Duration::from_secs(15);
 /// The longest wait of a member that keeps failing. After so long a time of health, its failures are forgotten.
 const WAIT_MAX: Duration = Duration::from_hours(1);
 
@@ -49,9 +51,11 @@ impl HealthHistory {
         };
 
         let members = replica.nodes();
+        let zones = replica.zones();
         self.records.retain(|id, _| members.contains_key(id));
         for id in members.into_keys() {
             let record = self.records.entry(id).or_insert_with(|| Record::new(now));
+            record.lacks_zone = !zones.is_empty() && !zones.contains_key(&id);
             record.note_role(replica.is_voter(id), now);
             record.note_health(is_healthy(id), now, replica.config.timing);
         }
@@ -68,7 +72,11 @@ impl HealthHistory {
     }
 
     fn has_waited(&self, spare: &Record, now: Instant, timing: Timing) -> bool {
-        let first_wait = if self.records.len() == 2 { timing.second_voter } else { FIRST_WAIT };
+        let first_wait = match self.records.len() {
+            2 => timing.second_voter,
+            _ if spare.lacks_zone => ZONE_WAIT,
+            _ => FIRST_WAIT,
+        };
         // A spare that often fails is still better than a lost voter.
         let is_needed = self.records.values().any(|record| record.votes && record.is_lost(now, timing));
         let wait_max = if is_needed { timing.spare_returned } else { WAIT_MAX };
@@ -85,6 +93,8 @@ impl HealthHistory {
 struct Record {
     votes: bool,
     is_healthy: bool,
+    /// Other members have a zone, and this one has none.
+    lacks_zone: bool,
     /// The start of its present health or failure, as far as this member has observed it.
     since: Instant,
     /// Its present failure has lasted long enough to cost a voter its vote.
@@ -95,7 +105,7 @@ struct Record {
 
 impl Record {
     fn new(now: Instant) -> Self {
-        Self { votes: false, is_healthy: false, since: now, was_lost: false, returns: 0 }
+        Self { votes: false, is_healthy: false, lacks_zone: false, since: now, was_lost: false, returns: 0 }
     }
 
     /// A healthy member that loses its vote waits again, so that it does not get it back in the middle of its removal.
@@ -198,6 +208,13 @@ mod tests {
 
         member.others.records.insert(1, Record { votes: true, ..Record::new(member.now) });
         assert_eq!(member.wait(), 60);
+    }
+
+    #[test]
+    fn a_new_spare_gets_time_to_name_its_zone() {
+        let mut member = Observed::new();
+        member.record.lacks_zone = true;
+        assert_eq!(member.wait(), 15);
     }
 
     #[test]

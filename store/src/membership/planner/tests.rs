@@ -138,10 +138,10 @@ impl Rules {
 
 /// Every choice of up to six of these, each once: the order of members only breaks ties.
 fn choices<T: Copy + Ord>(kinds: &[T]) -> Vec<Vec<T>> {
-    let mut choices = vec![Vec::new()];
+    let mut choices: Vec<Vec<T>> = vec![Vec::new()];
     let mut next = 0;
     while let Some(choice) = choices.get(next).filter(|choice| choice.len() < 6).cloned() {
-        let later = kinds.iter().filter(|kind| choice.last() <= Some(kind));
+        let later = kinds.iter().filter(|kind| choice.last() <= Some(*kind));
         choices.extend(later.map(|kind| [&choice[..], &[*kind]].concat()));
         next += 1;
     }
