@@ -243,9 +243,7 @@ fn lacks_cluster(matches: &clap::ArgMatches) -> bool {
 }
 
 fn run_master(mut args: ServerArgs) -> Result<()> {
-    if args.tie_breaker {
-        crate::install::tie_breaker::check_process(&args)?;
-    }
+    crate::install::tie_breaker::prepare_process(&mut args)?;
     args.backup.saved_flags = crate::install::shared_flags::of_this_master(&args)?;
     kontiki_master::run(args)
 }

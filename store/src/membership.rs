@@ -300,7 +300,8 @@ impl Cluster {
         let change = if member.learner { None } else { Some(self.plan_removal(id).await?) };
 
         let is_self = id == self.replica.id();
-        if is_self && let Some(successor) = self.replica.best_successor() {
+        let silent = self.replica.raft.voter_ids().filter(|voter| !self.replica.is_alive(*voter)).collect();
+        if is_self && let Some(successor) = self.replica.best_successor_but(&silent) {
             // Somebody else carries it out, so that the group is never without a leader.
             self.hand_over(successor).await?;
             return Err(Failure::NotLeader);
@@ -310,7 +311,7 @@ impl Cluster {
             self.change_voters(change).await?;
         }
         if is_self {
-            // It was the only voter. When the request is repeated, it has a successor.
+            // No other voter could lead. When the request is repeated, it has a successor.
             return Err(Failure::Busy);
         }
         self.change(ChangeMembers::RemoveNodes([id].into())).await?;

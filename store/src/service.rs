@@ -61,8 +61,9 @@ pub const SNAPSHOT_UP_TO_DATE: &str = "kontiki-snapshot-up-to-date";
 /// A request and what gRPC puts around it, as etcd allows.
 const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_MAX + 512 * 1024;
 /// All that a tie-breaker serves: its state, its own removal, and a copy of what may be the last replica.
-const SERVED_BY_TIE_BREAKER: [&str; 6] = [
+const SERVED_BY_TIE_BREAKER: [&str; 7] = [
     "/etcdserverpb.Maintenance/Status",
+    "/etcdserverpb.Maintenance/HashKV",
     "/etcdserverpb.Maintenance/Snapshot",
     "/etcdserverpb.Cluster/MemberList",
     "/etcdserverpb.Cluster/MemberRemove",

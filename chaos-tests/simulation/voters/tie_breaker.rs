@@ -105,6 +105,22 @@ fn two_zones_and_a_tie_breaker_survive_any_zone_and_then_one_more_member() {
 }
 
 #[test]
+fn a_leader_can_leave_while_the_other_voter_that_could_lead_is_down() {
+    scenario(2, async |cluster, _| {
+        let tie_breaker = add_tie_breaker(cluster).await?;
+        let leaving = leader(cluster)?;
+        cluster.grow().await;
+        keep_writing(cluster, SOON).await?;
+        cluster.crash(3 - leaving, Crash::Power);
+        keep_writing(cluster, SOON).await?;
+
+        let store = member(cluster, tie_breaker);
+        store.member_remove(leaving).await.map_err(|error| error.to_string())?;
+        put(&store, "k").await
+    });
+}
+
+#[test]
 fn a_tie_breaker_is_not_handed_leadership_and_is_never_left_alone() {
     scenario(2, async |cluster, _| {
         let tie_breaker = add_tie_breaker(cluster).await?;

@@ -35,9 +35,9 @@ impl Site {
     }
 
     fn start(&self, name: &str, flags: &str) -> Master {
-        let log = File::options().create(true).append(true).open(self.0.path().join("server.log")).unwrap();
+        let log = File::options().create(true).append(true).open(self.0.path().join("server.log")).expect("a log");
         let words = format!("server --dir {name} --name {name} --advertise-address {ADDRESS} {flags}");
-        Master(self.command(program(), &words).stderr(log).spawn().unwrap())
+        Master(self.command(program(), &words).stderr(log).spawn().expect("it starts"))
     }
 
     fn kontiki(&self, words: &str) -> Said {
@@ -58,7 +58,7 @@ impl Site {
     fn until(&self, text: &str, command: impl Fn() -> Said) -> String {
         eventually_blocking(TIMEOUT, || match command() {
             said if said.success && said.out.contains(text) => Ok(said.out),
-            said => Err(said.all() + &fs::read_to_string(self.0.path().join("server.log")).unwrap()),
+            said => Err(said.all() + &fs::read_to_string(self.0.path().join("server.log")).expect("a log")),
         })
     }
 
@@ -111,7 +111,10 @@ fn two_masters_and_a_tie_breaker_survive_either_master_and_a_rotation() {
     drop(tie_breaker);
     site.assert_tie_breaker_has_only_its_own_key();
     site.is_refused("recover --dir t", "run this on another master");
-    let _tie_breaker = site.start("t", TIE_BREAKER);
+    let token = site.until("", || site.kontiki("token create --role master --dir m1"));
+    let reinstalled = format!("server --dir new --name t --advertise-address {ADDRESS} --join https://{ADDRESS}:6443");
+    site.is_refused(&format!("{reinstalled} --token {token}"), "t is a tie-breaker: add --tie-breaker");
+    let _tie_breaker = site.start("t", "");
 
     // Only the tie-breaker can tell m1 what was written without it.
     drop(m1);

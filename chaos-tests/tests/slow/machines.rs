@@ -1,6 +1,6 @@
 //! Three machines with default settings lose at most a second. Each test needs this machine's cores to itself.
 
-use std::{fs, path::Path};
+use std::{fs, os::unix::fs::symlink, path::Path};
 
 use chaos_tests::{Cluster, chaos::is_whole, command::run};
 
@@ -53,8 +53,17 @@ fn busy_machines_on_a_lossy_network_are_not_avoided() {
 
 #[test]
 fn new_nodes_keep_the_limit_beside_a_released_one_and_after_a_rollback() {
-    let cluster = Cluster::up(program(), &["--machines", "3"]);
+    // Only a cluster that the release has created is at a feature level that allows a rollback.
     let released = released();
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let link = dir.path().join("kontiki");
+    symlink(&released, &link).expect("a link");
+    let cluster = Cluster::up(&link, &["--machines", "3"]);
+    cluster.kontiki("stop", &[]);
+    fs::remove_file(&link).expect("the link is removed");
+    symlink(program(), &link).expect("a link");
+    cluster.kontiki("up", &[]);
+
     let file = cluster.host_dir("m3", "agent").with_extension("program");
     fs::write(file, released.as_os_str().as_encoded_bytes()).expect("the program for the next start");
     cluster.reboot("m3");

@@ -106,7 +106,8 @@ impl Connection {
                 Ok(Some(found)) => return Ok(found),
                 Ok(None) => {}
                 Err(error) => {
-                    first_error = first_error.or(Some(error.context("run this as root, or give --kubeconfig")))
+                    first_error = first_error
+                        .or(Some(error.context("run this as root on a master that serves, or give --kubeconfig")))
                 }
             }
         }

@@ -42,7 +42,8 @@ fn check_kind(args: &ServerArgs) -> Result<()> {
     let dir = args.dir.display();
     match (master.tie_breaker, args.tie_breaker) {
         (true, false) => bail!(
-            "{dir} holds a tie-breaker: add --tie-breaker. To make it a master that serves, run `kontiki leave`, and join again"
+            "{dir} holds a tie-breaker: add --tie-breaker. To make it a master that serves, run `kontiki leave`, and join again \
+             with --tie-breaker=false"
         ),
         (false, true) => bail!(
             "{dir} holds a master with the cluster's keys: leave --tie-breaker out, or run `kontiki leave`, and join again with it"

@@ -206,6 +206,15 @@ impl JoinService {
 
         let members = self.members();
         let replaces = request.replaces.or(predecessor(&members, request.member_id, &request.peer_url));
+        let takes_place = |it: &&Member| it.name == request.name || Some(it.id) == replaces;
+        if let Some(Member { name, .. }) = members.iter().filter(takes_place).find(|it| it.tie_breaker) {
+            anyhow::ensure!(
+                request.tie_breaker.is_some(),
+                "{name} is a tie-breaker: add --tie-breaker. To give this machine the cluster's keys instead, first run \
+                 `kontiki master remove {name}`"
+            );
+        }
+
         let member = Member {
             id: request.member_id,
             name: request.name.clone(),

@@ -63,7 +63,8 @@ pub(crate) async fn report_master(
         while env::var_os(SOCKET_VARIABLE).is_some() {
             let is_ready = is_ready();
             if reported.replace(is_ready) != Some(is_ready) {
-                let reason = "waiting for a quorum or catching up; `kontiki why` has the details";
+                let reason =
+                    "waiting for a quorum or catching up; `kontiki why` has the details, on a master that serves";
                 notify(&state(&is_ready.then_some(()).ok_or_else(|| reason.to_owned())));
             }
             tokio::time::sleep(if is_ready { POLL_READY } else { POLL_UNREADY }).await;

@@ -236,8 +236,9 @@ fn check_address(address: IpAddr, flag: &str) -> Result<()> {
 
 /// Whether the token, if there is one, belongs to the cluster that this directory trusts.
 fn is_of(token: Option<&Token>, dir: &Path) -> bool {
-    let bundle = fs::read_to_string(dir.join("pki/cluster-ca.crt"));
-    token.zip(bundle.ok()).is_none_or(|(token, bundle)| token.pins_one_of(&bundle))
+    let of_tie_breaker = || Some(kontiki_pki::tie_breaker::Grant::load(dir).ok()?.cluster_authorities);
+    let bundle = fs::read_to_string(dir.join("pki/cluster-ca.crt")).ok().or_else(of_tie_breaker);
+    token.zip(bundle).is_none_or(|(token, bundle)| token.pins_one_of(&bundle))
 }
 
 /// `uninstall --purge` deletes a service's directory, so it must not begin with files of others.

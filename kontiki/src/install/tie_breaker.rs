@@ -4,6 +4,7 @@ use anyhow::{Result, bail, ensure};
 use kontiki_agent::AgentArgs;
 use kontiki_config::{Config, DISABLE_AGENT, Service};
 use kontiki_master::ServerArgs;
+use kontiki_pki::identity::Master;
 
 use super::{STAMP, args::InstallArgs, shared_flags};
 
@@ -42,9 +43,24 @@ fn refuse_inapplicable(given: &Config) -> Result<()> {
     }
 }
 
+/// Gives this `kontiki server` the kind of the master in its directory, so that another machine's file cannot keep it from starting.
+pub(crate) fn prepare_process(args: &mut ServerArgs) -> Result<()> {
+    // The start itself reports a damaged identity.
+    if let Ok(Some(master)) = Master::load(&args.dir)
+        && master.tie_breaker != args.tie_breaker
+    {
+        if args.tie_breaker {
+            tracing::warn!("--tie-breaker is ignored, since this master has the cluster's keys: see `kontiki leave`");
+        }
+        args.tie_breaker = master.tie_breaker;
+        args.init &= !master.tie_breaker;
+    }
+    if args.tie_breaker { check_process(args) } else { Ok(()) }
+}
+
 /// Refuses the flags and variables of this `kontiki server` that have no effect. Those in its file may be left from the machine's
 /// time as another master, and only get a warning.
-pub(crate) fn check_process(args: &ServerArgs) -> Result<()> {
+fn check_process(args: &ServerArgs) -> Result<()> {
     refuse_inapplicable(&shared_flags::given_to_this_master()?)?;
 
     let in_file = shared_flags::file_of(args)?;

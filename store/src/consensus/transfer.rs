@@ -62,13 +62,8 @@ impl Replica {
         Ok(())
     }
 
-    /// The voter, other than this member, that has most of the log. Impaired and far ones come last. It is never a
+    /// The voter, other than this member and `others`, that has most of the log. Impaired and far ones come last. It is never a
     /// tie-breaker, which would only hand leadership back.
-    pub(crate) fn best_successor(&self) -> Option<u64> {
-        self.best_successor_but(&BTreeSet::new())
-    }
-
-    /// The same without some.
     pub(crate) fn best_successor_but(&self, others: &BTreeSet<u64>) -> Option<u64> {
         let may = |voter: &u64| *voter != self.id() && !others.contains(voter);
         let voters = self.raft.voter_ids().filter(may).map(|voter| (voter, self.handicap(voter)));

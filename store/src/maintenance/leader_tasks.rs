@@ -73,7 +73,7 @@ pub(crate) async fn run(cluster: Weak<Cluster>) {
             }
             continue;
         }
-        tie_breaker.look(&cluster.replica).await;
+        tie_breaker.look(&cluster.replica, leadership.term).await;
         expire_leases(&cluster, leadership.term, &fixed, &mut revocations);
         checks.look(&cluster);
         finish_change(&cluster, &mut changing_since).await;

@@ -127,6 +127,10 @@ fn member(member: &MemberReport, store: &StoreReport, has_quorum: bool) -> Optio
         let fix = match &member.state {
             None if !has_quorum => format!("start it ({START}) and open its ports"),
             None if is_replaced => format!("another master has its name now: run `kontiki master remove {name}`"),
+            None if member.tie_breaker => format!(
+                "start it ({START}) and open its ports; if it is gone, run `kontiki master remove {name}`, and join another \
+                 machine with --tie-breaker"
+            ),
             None => format!(
                 "start it ({START}) and open its ports; if it is gone, add a new master, and run `kontiki master remove {name}`"
             ),

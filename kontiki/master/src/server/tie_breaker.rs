@@ -34,13 +34,14 @@ use crate::{
 };
 
 const POLL: Duration = Duration::from_secs(1);
-const JOIN_ANEW: &str = "remove it with `kontiki master remove`, run `kontiki uninstall --purge` here, and join again";
+const JOIN_AGAIN: &str =
+    "remove it with `kontiki master remove`, run `kontiki uninstall --purge` here, and join again with --tie-breaker";
 
 /// One run, from the store's start to its end.
 pub(super) async fn serve(args: &ServerArgs, master: &Master, restart: &Restart, crashes: &Crashes) -> Result<End> {
     let dir = &args.dir;
     let stop = restart.stop();
-    let grant = read_grant(dir).with_context(|| format!("this tie-breaker has lost its certificate: {JOIN_ANEW}"))?;
+    let grant = read_grant(dir).with_context(|| format!("this tie-breaker has lost its certificate: {JOIN_AGAIN}"))?;
     let store = match start_store(args, master, granted_tls(&grant, dir)?).await? {
         Ok(store) => store,
         Err(loss) => return Ok(End::Lost(loss)),
@@ -72,7 +73,7 @@ fn read_grant(dir: &Path) -> Result<Grant> {
     let grant = Grant::load(dir)?;
     let validity = grant.store_identity(dir)?.validity(&grant.store_authorities)?;
     if validity.until < clock::now() {
-        tracing::error!(until = %validity.until, "this tie-breaker's certificate has expired: check the clock, or {JOIN_ANEW}");
+        tracing::error!(until = %validity.until, "this tie-breaker's certificate has expired: check the clock, or {JOIN_AGAIN}");
     }
     Ok(grant)
 }
