@@ -160,6 +160,9 @@
   history: '"finalizers":\["example\.com/hold"\].*"target":"(Cron)?Job/[^"]*","cascade":"Foreground"'
   diverges: true
   reason: The pods of a Job that is deleted in the foreground count as failed if the garbage collector is faster than the Job controller.
+- detail: '^Job/.*: \.status\.failed is (null against 1|1 against 2|2 against 3)$'
+  history: '"podReplacementPolicy":"Failed".*"fate":\{"exits":0\}.*"fate":"deleted"'
+  reason: The deleted last pod of a Job that has succeeded counts as failed only if it ends before the Job controller sees it terminating.
 - detail: '^Job/.*: \.status\.active is null against \d'
   history: '"finalizers":\["example\.com/hold"\].*\{"delete":\{"target":"Namespace/\{ns\}"'
   diverges: true
