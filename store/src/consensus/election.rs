@@ -100,13 +100,20 @@ pub(crate) struct Election {
     retired: AtomicBool,
     /// When leadership was last transferred to this member.
     transferred: Mutex<Option<Instant>>,
+    /// When this member last stood as the first in order.
+    stood_first: Mutex<Option<Instant>>,
 }
 
 impl Default for Election {
     fn default() -> Self {
         let (at, zero) = (Instant::now(), Duration::ZERO);
         let heard = Heard { leader: None, at, silent: zero, pause: zero, lost: false };
-        Self { heard: Mutex::new(heard), retired: AtomicBool::new(false), transferred: Mutex::default() }
+        Self {
+            heard: Mutex::new(heard),
+            retired: AtomicBool::new(false),
+            transferred: Mutex::default(),
+            stood_first: Mutex::default(),
+        }
     }
 }
 
@@ -144,6 +151,12 @@ impl Election {
     /// The time since that last happened.
     pub(crate) fn since_transfer(&self) -> Option<Duration> {
         self.transferred.lock().map(|at| at.elapsed())
+    }
+
+    /// Whether this member's own pre-votes are on their way. If the leader's last heartbeat has missed the next in order, that
+    /// one stands at the same moment, and granting its pre-vote would split the vote.
+    pub(crate) fn has_just_stood_first(&self) -> bool {
+        self.stood_first.lock().is_some_and(|at| at.elapsed() < HEAD_START / 2)
     }
 
     /// A connection of this member was lost.
@@ -258,6 +271,7 @@ impl Campaign {
             return None;
         }
         tracing::info!(rank, voters, "starting an election");
+        *replica.election.stood_first.lock() = (rank == 0).then_some(now);
         self.not_before = retry();
         Some(alone)
     }

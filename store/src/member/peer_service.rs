@@ -74,6 +74,9 @@ impl Server {
                 if replica.shuns(sender) {
                     return Err(unavailable("the candidate is impaired"));
                 }
+                if replica.election.has_just_stood_first() {
+                    return Err(unavailable("this member stands for election itself"));
+                }
                 encode(&raft.pre_vote(question.into_request(None)).await.map_err(unavailable)?)?
             }
             Some(CallKind::TransferLeader) => {
