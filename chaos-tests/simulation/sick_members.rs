@@ -307,6 +307,28 @@ fn a_second_sick_leader_is_replaced_too() {
     });
 }
 
+/// The second fault comes 4 s after the first, and either one follower has a client, or both have.
+#[test]
+fn writes_stop_only_briefly_under_two_sick_leaders_in_a_row() {
+    // A link that still delivers now and then looks like load for longer.
+    let crawling = Flaw::Narrow { kbit_per_second: 100 };
+    let cases = [(Flaw::BlackHole, 1, 2000), (Flaw::BlackHole, 2, 2000), (NARROW, 2, 2000), (crawling, 2, 3000)];
+    scenarios(3, &cases, async |cluster, _, (flaw, clients, limit)| {
+        for turn in ["first", "second"] {
+            let sick = leader(cluster)?;
+            let sickness = Sickness::Links(flaw);
+            cluster.sicken(sick, sickness);
+            let healthy = all_but(cluster, sick);
+            let seen = Timeline::record(cluster, &healthy[..clients], write_bytes(sickness), ms(4000)).await;
+            let pause = seen.longest_pause();
+            eprintln!("{flaw:?} with {clients} clients, the {turn} time: {pause:?}");
+            seen.check(&[(&format!("the {turn} pause of {pause:?} is short"), pause <= ms(limit))])?;
+            cluster.cure(sick);
+        }
+        Ok(())
+    });
+}
+
 /// Under load, nobody is ever blamed or withdrawn.
 async fn raises_no_alarm(cluster: &Cluster, bytes: usize, time: Duration, elections_max: u64) -> Result<(), String> {
     let seen = Timeline::record(cluster, &cluster.places(), bytes, time).await;

@@ -135,6 +135,15 @@ impl Timeline {
         self.requests.iter().filter(|it| it.began >= GRACE).max_by_key(|it| (it.outcome.is_err(), it.took))
     }
 
+    /// The longest time in which no write succeeded.
+    pub(super) fn longest_pause(&self) -> Duration {
+        let writes = self.requests.iter().filter(|it| it.kind == "write");
+        let mut ends = Vec::from_iter(writes.clone().filter(|it| it.outcome.is_ok()).map(|it| it.began + it.took));
+        ends.extend(writes.map(|it| it.began + it.took).max().into_iter().chain([Duration::ZERO]));
+        ends.sort_unstable();
+        ends.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
+    }
+
     /// Whether requests succeeded in time after [`GRACE`].
     pub(super) fn is_served(&self) -> bool {
         self.worst().is_some_and(|worst| worst.outcome.is_ok() && worst.took < REQUEST_MAX)

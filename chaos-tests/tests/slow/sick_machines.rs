@@ -10,7 +10,7 @@ use crate::{
     machines::{in_a_cloud, passes},
 };
 
-/// The interval keeps takeovers 20 s apart. A leader that is slow sooner after one stays, since the masters then suspect the load.
+/// The interval lets each leader be well for 10 s. One that is impaired sooner stays longer, since the masters then suspect the load.
 #[test]
 fn a_sick_leader_costs_the_healthy_machines_at_most_five_seconds() {
     let said = passes(&in_a_cloud(), "--faults sick-machines --victim leader --interval 9s --for 231s", None);

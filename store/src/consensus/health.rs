@@ -6,6 +6,7 @@
 
 pub(super) mod link;
 mod placement;
+mod stall;
 pub(crate) mod takeover;
 pub(crate) mod verdict;
 
@@ -23,7 +24,7 @@ use self::{
     verdict::{Impairment, Report, Symptom},
 };
 use super::{proposals::TIMEOUT, replica::Replica};
-use crate::storage::wal::SLOW_FLUSH;
+use crate::{raft::type_config::Vote, storage::wal::SLOW_FLUSH};
 
 /// How often a member makes a linearizable read of its own, and how long that may take.
 const READ_EVERY: Duration = Duration::from_secs(1);
@@ -47,6 +48,10 @@ struct State {
     impairments: Vec<Impairment>,
     /// The voters that are far from a quorum.
     far: BTreeSet<u64>,
+    /// How long this member has been waiting for the leader.
+    waited: Duration,
+    /// The leader under which its writes have stopped, until there is a new one.
+    stalled_under: Option<u64>,
     overslept: Recent,
     /// When the last read began that succeeded.
     read: Option<Instant>,
@@ -84,7 +89,16 @@ impl Health {
 
     /// Whether a link needs a closer look. Then all are probed more often, so that they can be compared.
     pub(super) fn is_in_doubt(&self) -> bool {
-        self.state.lock().links.values().any(Link::is_in_doubt)
+        let state = self.state.lock();
+        state.waited > stall::STALLED / 4 || state.links.values().any(Link::is_in_doubt)
+    }
+
+    /// Records how long this member has been waiting for the leader, and the leader's vote if writes have stopped.
+    fn note_wait(&self, waited: Duration, stalled: Option<Vote>) {
+        let mut state = self.state.lock();
+        state.waited = waited;
+        state.stalled_under = stalled.map(|vote| vote.leader_id.voted_for);
+        state.own.stalled_in = stalled.map(|vote| vote.leader_id.term);
     }
 
     /// A timer has fired this much too late.

@@ -175,9 +175,11 @@ async fn probe_with_load(weak: Weak<Replica>, id: u64) {
             && client.call(probe).await.is_ok()
         {
             replica.health.with_link(id, Link::echoed);
-            pause = replica.probe_interval() * 2;
+            // Only this probe tells a follower without clients that writes have stopped.
+            let load_every = if replica.leader() == Some(id) { PROBE_EVERY } else { PROBE_EVERY * 2 };
+            pause = load_every.min(replica.probe_interval() * 2);
             if is_loaded {
-                load_due = polls::due_after(sent, PROBE_EVERY * 2);
+                load_due = polls::due_after(sent, load_every);
             }
         }
         drop(replica);

@@ -75,7 +75,7 @@ fn cause_of_election(replica: &Replica, previous_leader: u64) -> &'static str {
     if replica.election.since_transfer().is_some_and(|since| since < replica.peers.latency.at_least(AFTER_TRANSFER)) {
         "the previous leader handed over"
     } else if replica.health.is_fit(previous_leader) {
-        "the previous leader fell silent"
+        "the previous leader fell silent, or writes stopped"
     } else {
         "the previous leader or one of its links is impaired"
     }

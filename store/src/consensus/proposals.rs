@@ -4,12 +4,15 @@
 //! first answer and refuses one below the mark, so that a request given up can never be applied later.
 
 use std::{
-    collections::BTreeSet,
+    collections::BTreeMap,
     sync::atomic::{AtomicU64, Ordering},
 };
 
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::{
+    sync::{Semaphore, SemaphorePermit},
+    time::Instant,
+};
 
 use crate::{
     error::Error,
@@ -53,7 +56,8 @@ pub(crate) struct Proposals {
 
 struct State {
     next: u64,
-    under_way: BTreeSet<u64>,
+    /// When each began, by its sequence number.
+    under_way: BTreeMap<u64, Instant>,
 }
 
 /// One request under way; its request ID is settled when this is dropped.
@@ -67,7 +71,7 @@ pub(crate) struct OwnRequestId<'a> {
 
 impl Proposals {
     pub(crate) fn new(session: u64) -> Self {
-        let state = State { next: 1, under_way: BTreeSet::new() };
+        let state = State { next: 1, under_way: BTreeMap::new() };
         Self { session, slots: Semaphore::new(UNDER_WAY_MAX), state: Mutex::new(state), failures: AtomicU64::new(0) }
     }
 
@@ -77,14 +81,19 @@ impl Proposals {
         let mut state = self.state.lock();
         let sequence = state.next;
         state.next += 1;
-        state.under_way.insert(sequence);
-        let acknowledged_below = state.under_way.first().copied().unwrap_or(sequence);
+        state.under_way.insert(sequence, Instant::now());
+        let acknowledged_below = state.under_way.keys().next().copied().unwrap_or(sequence);
         Some(OwnRequestId { proposals: self, _slot: slot, session: self.session, sequence, acknowledged_below })
     }
 
     /// How many requests are under way.
     pub(crate) fn under_way(&self) -> u64 {
         self.state.lock().under_way.len() as u64
+    }
+
+    /// How long the oldest request has been waiting; zero if there is none.
+    pub(crate) fn oldest_age(&self) -> Duration {
+        self.state.lock().under_way.values().next().map_or_default(Instant::elapsed)
     }
 
     /// Counts a request whose time ran out, and hands the error on.

@@ -22,7 +22,7 @@ pub(super) const WINDOW: Duration = Duration::from_secs(10);
 pub(super) const LATE_MIN: usize = 6;
 const FACTOR: usize = 4;
 /// A link is stuck when only small messages have passed for this long.
-pub(super) const STUCK: Duration = Duration::from_millis(1500);
+const STUCK: Duration = Duration::from_millis(1500);
 /// A member that has not responded for this long is no yardstick for the others.
 const SILENT: Duration = Duration::from_millis(1500);
 /// When every response has been late for this long, the member is taken to be further away.
@@ -133,6 +133,16 @@ impl Link {
 
     pub(super) fn lateness(&self) -> usize {
         self.delays.count()
+    }
+
+    /// The shortest round trip.
+    pub(super) fn distance(&self) -> Duration {
+        self.contact.as_ref().map_or_default(|contact| contact.distance)
+    }
+
+    /// How long the probe on the connection for entries has been waiting.
+    pub(super) fn bulk_wait(&self) -> Duration {
+        self.waiting.get(&Traffic::Bulk).map_or_default(Instant::elapsed)
     }
 
     /// For how long small messages have passed while a large one has not. That may have needed a new connection first.

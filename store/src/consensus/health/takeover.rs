@@ -1,4 +1,4 @@
-//! A healthy follower takes leadership from an impaired leader.
+//! A healthy follower takes leadership from a leader that is impaired, or under which writes have stopped.
 //!
 //! It stands as if the leader had named it its successor, so the voters do not wait for the leader's lease. That needs no message
 //! from the leader, whose link may be the trouble. It is an ordinary election otherwise, and no read relies on the lease. If the
@@ -10,113 +10,150 @@ use openraft::{raft::TransferLeaderRequest, rt::watch::WatchReceiver as _};
 use tokio::time::Instant;
 
 use super::{
-    link::{Link, STUCK, WINDOW},
+    link::{Link, WINDOW},
+    stall::Stall,
     verdict::Symptom,
 };
-use crate::{
-    consensus::{proposals::TIMEOUT, replica::Replica},
-    raft::type_config::Vote,
-};
+use crate::{consensus::replica::Replica, raft::type_config::Vote};
 
+/// Between two looks, and the same while a request to the leader is waiting.
 const TICK: Duration = Duration::from_millis(200);
+const WAITING_TICK: Duration = Duration::from_millis(50);
 /// The next in order waits this long for the one before.
 const HEAD_START: Duration = Duration::from_millis(600);
 /// A bad link may yet turn out to be a bad follower, for which the leader need not change.
 const LINK_WAIT: Duration = Duration::from_millis(1200);
-/// A leader that is impaired this soon after a takeover suffers from the load, as every leader would. It is tolerated until it has
-/// been well for as long.
-const TRIAL: Duration = Duration::from_secs(20);
-/// Its machine may be the cause after all, so another member is tried after this time.
-const TRY_AGAIN: Duration = Duration::from_mins(10);
+/// How long a new leader is kept although writes have stopped, or although it is impaired. Each further leader that does no
+/// better is kept twice as long, since the cause is then likely to be the load.
+const KEPT_STALLED: Duration = Duration::from_secs(2);
+const KEPT_IMPAIRED: Duration = Duration::from_secs(20);
+const DOUBLINGS_MAX: u32 = 5;
 /// After so long without a leader, an impaired one is better than none.
 const LEADERLESS: Duration = Duration::from_secs(2);
 
 impl Replica {
     /// Whether this member refuses the candidate its pre-vote.
     pub(crate) fn shuns(&self, candidate: u64) -> bool {
-        !self.health.is_fit(candidate) && self.election.silence() < self.peers.latency.at_least(LEADERLESS)
+        let has_stalled = self.health.state.lock().stalled_under == Some(candidate);
+        (has_stalled || !self.health.is_fit(candidate))
+            && self.election.silence() < self.peers.latency.at_least(LEADERLESS)
+    }
+
+    /// The age of this member's oldest proposal, or of its probe on the leader's connection for entries.
+    fn wait_for(&self, leader: u64) -> Duration {
+        let probe = self.health.state.lock().links.get(&leader).map_or_default(Link::bulk_wait);
+
+        // A proposal also waits for this member to apply what is committed, which is no fault of the leader.
+        let committed = self.raft.data_metrics().borrow_watched().local_committed.map_or(0, |id| id.index);
+        if committed > self.applied.last().index { probe } else { probe.max(self.proposals.oldest_age()) }
+    }
+
+    /// The wait that the distance to the leader and this member's own disk explain. The disk may be shared.
+    fn explained_wait(&self, leader: u64) -> Duration {
+        let flushes = self.flushes();
+        let distance = self.health.state.lock().links.get(&leader).map_or_default(Link::distance);
+        (distance + flushes.typical) * 6 + flushes.worst.max(flushes.pending)
+    }
+
+    /// Whether writes have stopped for a quorum without the leader, whose links to this member carry large messages.
+    fn has_stalled_quorum(&self, term: u64) -> bool {
+        let voters: Vec<u64> = self.raft.voter_ids().collect();
+        let state = self.health.state.lock();
+        let agrees = |link: &&Link| {
+            link.responds() && !link.may_be_stuck() && link.report().is_some_and(|it| it.stalled_in == Some(term))
+        };
+        let others = voters.iter().filter_map(|id| state.links.get(id)).filter(agrees);
+        state.own.stalled_in == Some(term) && others.count() + 1 > voters.len() / 2
     }
 }
 
-/// What a member remembers between two looks.
-#[derive(Default)]
-struct Takeover {
-    /// The leader that is impaired, and since when.
-    impaired: Option<(Vote, Instant)>,
-    /// The applied index, and since when.
-    applied: Option<(u64, Instant)>,
-    /// The leader that this member tried to replace, and when.
-    attempt: Option<(u64, Instant)>,
-    tolerated: Option<Instant>,
+/// The time in which one member has led, as this one has seen it.
+struct Tenure {
+    vote: Vote,
+    began: Instant,
+    /// How many leaders have been replaced since one was well for a while.
+    replaced: u32,
+    /// When the leader was last in trouble.
+    troubled: Instant,
+    /// Since when it should be replaced.
+    due: Option<Instant>,
 }
 
-/// For how long `seen` has held this value.
-fn unchanged<T: PartialEq>(seen: &mut Option<(T, Instant)>, value: T) -> Duration {
-    seen.take_if(|(before, _)| *before != value);
-    seen.get_or_insert_with(|| (value, Instant::now())).1.elapsed()
-}
+impl Tenure {
+    fn after(previous: Option<Self>, vote: Vote) -> Self {
+        let now = Instant::now();
+        let replaced = previous.map_or(0, |previous| previous.replaced + 1);
+        Self { vote, began: now, replaced, troubled: now, due: None }
+    }
 
-impl Takeover {
-    fn is_due(&mut self, replica: &Replica, vote: Vote) -> bool {
-        let (health, leader) = (&replica.health, vote.leader_id.voted_for);
-        let stands_still = unchanged(&mut self.applied, replica.applied.last().index) > TIMEOUT;
-        if !vote.committed || health.is_fit(leader) {
-            self.impaired = None;
-            return false;
+    fn has_outlasted(&self, first: Duration) -> bool {
+        let doublings = self.replaced.checked_sub(1);
+        doublings.is_none_or(|doublings| self.began.elapsed() >= first * (1 << doublings.min(DOUBLINGS_MAX)))
+    }
+
+    /// Whether this member should stand now.
+    fn is_over(&mut self, replica: &Replica) -> bool {
+        let health = &replica.health;
+        let leader = self.vote.leader_id.voted_for;
+        let is_stalled = replica.has_stalled_quorum(self.vote.leader_id.term);
+        let is_impaired = !health.is_fit(leader);
+        if is_stalled || is_impaired {
+            self.troubled = Instant::now();
+        } else if self.troubled.elapsed() > WINDOW {
+            self.replaced = 0;
         }
-        let (impaired_for, verdict) = (unchanged(&mut self.impaired, vote), health.verdict_on(leader));
-        let must_go = verdict.is_some_and(|symptom| match symptom {
-            Symptom::Clock { .. } => true,
-            Symptom::Stuck if stands_still => true,
-            _ => impaired_for > TRY_AGAIN,
-        });
-        if self.tolerates(replica, leader) && !must_go {
-            return false;
-        }
-        if verdict.is_none() && health.state.lock().links.values().any(Link::may_be_stuck) {
+
+        let verdict = health.verdict_on(leader);
+        let is_due = is_stalled && self.has_outlasted(KEPT_STALLED)
+            || is_impaired && self.has_outlasted(KEPT_IMPAIRED)
+            || matches!(verdict, Some(Symptom::Clock { .. }));
+        self.due = is_due.then(|| self.due.unwrap_or_else(Instant::now));
+        let Some(due) = self.due else { return false };
+
+        let is_only_link = !is_stalled && verdict.is_none();
+        if is_only_link && health.state.lock().links.values().any(Link::may_be_stuck) {
             // This member's own link to the other end may be no better.
             return false;
         }
-        let is_fit = |id: &u64| health.is_fit(*id) && !replica.is_tie_breaker(*id);
-        let mut fit = (0..).zip(replica.voters_by_handicap().into_iter().filter(is_fit));
-        let Some((rank, _)) = fit.find(|(_, id)| *id == replica.id()) else { return false };
-        let wait = if verdict.is_some() { Duration::ZERO } else { LINK_WAIT };
+        let may_lead = |id: &u64| *id != leader && health.is_fit(*id) && !replica.is_tie_breaker(*id);
+        let mut successors = (0..).zip(replica.voters_by_handicap().into_iter().filter(may_lead));
+        let Some((rank, _)) = successors.find(|(_, id)| *id == replica.id()) else { return false };
+
+        let wait = if is_only_link { LINK_WAIT } else { Duration::ZERO };
         let is_able = !replica.election.is_retired() && !replica.lags_on_its_disk();
-        is_able && impaired_for >= wait + HEAD_START.max(replica.timing().election_max) * rank
-    }
-
-    fn tolerates(&mut self, replica: &Replica, leader: u64) -> bool {
-        let state = replica.health.state.lock();
-        let mut reports = state.links.values().filter_map(Link::report).chain([&state.own]);
-        let follows_takeover = reports.any(|report| report.deposed.is_some_and(|deposed| deposed != leader));
-        self.tolerated = (follows_takeover || self.tolerated.is_some_and(|at| at.elapsed() < TRIAL)).then(Instant::now);
-        self.tolerated.is_some()
-    }
-}
-
-/// A deposed leader that stays impaired without a leader's load was the cause itself, which ends the trial early.
-fn trial(deposed: Option<Symptom>) -> Duration {
-    match deposed {
-        Some(Symptom::Late | Symptom::Starved) => WINDOW + STUCK,
-        Some(_) => STUCK * 3,
-        None => TRIAL,
+        is_able && due.elapsed() >= wait + HEAD_START.max(replica.timing().election_max) * rank
     }
 }
 
 /// Runs until the store ends.
 pub(crate) async fn run(replica: Weak<Replica>) {
-    let mut takeover = Takeover::default();
+    let mut latest: Option<Tenure> = None;
+    let mut stall = Stall::default();
+    let mut rest = TICK;
     loop {
-        crate::polls::wait(TICK).await;
+        crate::polls::wait(rest).await;
         let Some(replica) = replica.upgrade() else { return };
         let vote = replica.raft.server_metrics().borrow_watched().vote;
-        takeover.attempt.take_if(|(deposed, at)| at.elapsed() > trial(replica.health.verdict_on(*deposed)));
-        replica.health.state.lock().own.deposed = takeover.attempt.map(|(leader, _)| leader);
-        if !takeover.is_due(&replica, vote) {
+        if !vote.committed {
             continue;
         }
-        tracing::warn!(leader = format!("{:016x}", vote.leader_id.voted_for), "the leader is impaired; taking over");
-        takeover.attempt = Some((vote.leader_id.voted_for, Instant::now()));
+        let previous = latest.take_if(|tenure| tenure.vote != vote);
+        if previous.is_some() {
+            stall.forget_gaps();
+        }
+        let tenure = latest.get_or_insert_with(|| Tenure::after(previous, vote));
+
+        let leader = vote.leader_id.voted_for;
+        let waited = if leader == replica.id() { Duration::ZERO } else { replica.wait_for(leader) };
+        stall.look(waited.min(tenure.began.elapsed()), rest, replica.wal.retained_bytes());
+        rest = if waited > WAITING_TICK { WAITING_TICK } else { TICK };
+        let has_stopped = !waited.is_zero() && stall.has_stopped(replica.explained_wait(leader));
+        replica.health.note_wait(waited, has_stopped.then_some(vote));
+        if !tenure.is_over(&replica) {
+            continue;
+        }
+
+        tracing::warn!(leader = format!("{leader:016x}"), has_stopped, "the leader is impaired; taking over");
         let standing = replica.raft.handle_transfer_leader(TransferLeaderRequest::new(vote, replica.id(), None));
         if replica.peers.latency.clock.clone().scope(standing).await.is_err() {
             return;

@@ -74,8 +74,8 @@ pub(crate) struct Report {
     /// What it finds wrong with itself.
     pub(super) symptom: Option<Symptom>,
     pub(super) is_starved: bool,
-    /// The leader that it has lately tried to replace.
-    pub(super) deposed: Option<u64>,
+    /// The term in which its writes have stopped, while they have.
+    pub(super) stalled_in: Option<u64>,
     /// Its zone, which is empty if it has none. For a moment after its start, it does not know.
     pub(super) zone: Option<String>,
     /// How long a round trip to the nearest quorum takes.
