@@ -10,7 +10,7 @@ on_machine m4 "kontiki install server --join https://10.0.0.1:6443 --token @$WOR
 run_page how-to/masters 'master remove'
 eventually eval "on_machine m1 'kontiki store status' | grep -E 'm4 .* (follower|leader)'"
 
-run_page how-to/masters 'kontiki leave'
+run_page how-to/masters 'sudo kontiki leave'
 run_page how-to/masters '> again.token' again.token "$WORK/again.token"
 
 on_machine m3 'kontiki uninstall --purge' >/dev/null

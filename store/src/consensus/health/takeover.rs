@@ -34,9 +34,10 @@ const LEADERLESS: Duration = Duration::from_secs(2);
 impl Replica {
     /// Whether this member refuses the candidate its pre-vote.
     pub(crate) fn shuns(&self, candidate: u64) -> bool {
-        let has_stalled = self.health.state.lock().stalled_under == Some(candidate);
-        (has_stalled || !self.health.is_fit(candidate))
-            && self.election.silence() < self.peers.latency.at_least(LEADERLESS)
+        // Any other member is better than a leader under which writes have stopped, and may have the longest log.
+        let stalled_under = self.health.state.lock().stalled_under;
+        let is_unfit = stalled_under.map_or_else(|| !self.health.is_fit(candidate), |leader| leader == candidate);
+        is_unfit && self.election.silence() < self.peers.latency.at_least(LEADERLESS)
     }
 
     /// The age of this member's oldest proposal, or of its probe on the leader's connection for entries.
