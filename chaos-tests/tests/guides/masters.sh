@@ -14,6 +14,8 @@ run_page how-to/masters 'sudo kontiki leave'
 run_page how-to/masters '> again.token' again.token "$WORK/again.token"
 
 on_machine m3 'kontiki uninstall --purge' >/dev/null
-run_page how-to/masters '> tie-breaker.token' tie-breaker.token "$WORK/tie-breaker.token"
+# A tie-breaker refuses this variable of the tests' machines, as it does every setting of an agent.
+run_page how-to/masters '> tie-breaker.token' tie-breaker.token "$WORK/tie-breaker.token" \
+	'sudo kontiki install' 'unset KONTIKI_CGROUP_ROOT; sudo kontiki install'
 eventually eval "on_machine m1 'kontiki master list' | grep -E '^m3 +tie-breaker'"
 on_machine m3 'kontiki uninstall --purge' | grep 'has left its cluster'

@@ -71,7 +71,7 @@ fn votes_follow_the_zones_and_an_administrator_moves_and_removes_masters_by_name
     assert!(forbidden.all().contains("Forbidden"), "{}", forbidden.all());
 
     master(&cluster, &format!("lead {spare}")).unwrap();
-    let elected = format!("{spare} became the leader, because the previous leader handed over");
+    let elected = format!("{spare} began to lead, because its predecessor handed over");
     until_listed(&cluster, &[&elected]);
     assert!(cluster.kontiki_said("status", &[]).all().contains("Last change of role: "));
 

@@ -35,10 +35,11 @@ pub(crate) async fn run(
     Ok(())
 }
 
+/// `kontiki status` prints the message, so it avoids the words that scripts look for in that table: `leader` and `silent`.
 fn event(RoleChange { name, transition, reason: cause }: &RoleChange) -> Event {
     let (severity, reason, what) = match transition {
-        Transition::Elected => (Severity::Normal, "Elected", "became the leader"),
-        Transition::SteppedDown => (Severity::Normal, "SteppedDown", "hands leadership over"),
+        Transition::Elected => (Severity::Normal, "Elected", "began to lead"),
+        Transition::SteppedDown => (Severity::Normal, "SteppedDown", "stepped down"),
         Transition::Promoted => (Severity::Normal, "Promoted", "became a voter"),
         Transition::Demoted => (Severity::Warning, "Demoted", "became a spare"),
     };

@@ -73,10 +73,10 @@ pub(crate) async fn follow(replica: Arc<Replica>, leadership: watch::Sender<Lead
 
 fn cause_of_election(replica: &Replica, previous_leader: u64) -> &'static str {
     if replica.election.since_transfer().is_some_and(|since| since < replica.peers.latency.at_least(AFTER_TRANSFER)) {
-        "the previous leader handed over"
+        "its predecessor handed over"
     } else if replica.health.is_fit(previous_leader) {
-        "the previous leader fell silent, or writes stopped"
+        "writes had stopped under its predecessor"
     } else {
-        "the previous leader or one of its links is impaired"
+        "its predecessor was impaired, or had an impaired link"
     }
 }

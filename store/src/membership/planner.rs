@@ -74,7 +74,7 @@ pub(crate) enum Reason {
 impl Reason {
     pub(crate) fn text(self) -> &'static str {
         match self {
-            Self::Lost => "it is silent or impaired",
+            Self::Lost => "it is down or impaired",
             Self::Leaving => "it is being removed",
             Self::Surplus => "there are enough voters without it",
             Self::Replacement => "it takes the place of another voter",
