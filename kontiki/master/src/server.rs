@@ -199,7 +199,7 @@ async fn serve(
         Err(loss) => return Ok(End::Lost(loss)),
     };
     let mut tasks = JoinSet::new();
-    // The parts are told to end only after leadership is handed over.
+    // The parts are cancelled only after leadership is handed over.
     let parts = CancellationToken::new();
     tasks.spawn(until_stopped(zone::run(store.clone(), master.name.clone(), args.zone.clone()).boxed(), parts.clone()));
     let (master_key, bundle) = (master_key::read(dir)?, keys.cluster_bundle());
@@ -272,7 +272,7 @@ fn chores(
     ]
 }
 
-/// Waits until the master is told to stop, or its store or one of its tasks ends.
+/// Waits until the master is asked to stop, or its store or one of its tasks ends.
 async fn until_end(stop: &CancellationToken, store: &Store, tasks: &mut JoinSet<Result<()>>) -> Result<()> {
     tokio::select! {
         () = stop.cancelled() => Ok(()),
