@@ -322,7 +322,10 @@ fn writes_stop_only_briefly_under_two_sick_leaders_in_a_row() {
             let seen = Timeline::record(cluster, &healthy[..clients], write_bytes(sickness), ms(4000)).await;
             let pause = seen.longest_pause();
             eprintln!("{flaw:?} with {clients} clients, the {turn} time: {pause:?}");
-            seen.check(&[(&format!("the {turn} pause of {pause:?} is short"), pause <= ms(limit))])?;
+            seen.check(&[
+                (&format!("the {turn} pause of {pause:?} is short"), pause <= ms(limit)),
+                ("no follower stands with too short a log", seen.elections() <= 1),
+            ])?;
             cluster.cure(sick);
         }
         Ok(())

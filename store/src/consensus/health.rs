@@ -134,7 +134,8 @@ impl Replica {
     /// What this member tells one that probes it.
     pub(super) fn health_report(&self) -> Report {
         let (run, time) = (self.proposals.session, self.health.time());
-        Report { run, time, ..self.health.state.lock().own.clone() }
+        let last_index = self.wal.last().map(|last| last.index);
+        Report { run, time, last_index, ..self.health.state.lock().own.clone() }
     }
 
     /// Brings this member's complaints and the verdict up to date.

@@ -1,11 +1,13 @@
 //! A healthy follower takes leadership from a leader that is impaired, or under which writes have stopped.
 //!
 //! It stands as if the leader had named it its successor, so the voters do not wait for the leader's lease. That needs no message
-//! from the leader, whose link may be the trouble. It is an ordinary election otherwise, and no read relies on the lease. If the
-//! follower's log is too short to win, its higher term still ends the leader's, and the impaired member gets no pre-vote.
+//! from the leader, whose link may be the trouble. It is an ordinary election otherwise, and no read relies on the lease. A follower
+//! whose log is too short to win leaves it to the next in order. If none stands, its higher term still ends the leader's, and the
+//! impaired member gets no pre-vote.
 
 use std::{sync::Weak, time::Duration};
 
+use futures_util::future::join_all;
 use openraft::{raft::TransferLeaderRequest, rt::watch::WatchReceiver as _};
 use tokio::time::Instant;
 
@@ -16,11 +18,13 @@ use super::{
 };
 use crate::{consensus::replica::Replica, raft::type_config::Vote};
 
-/// Between two looks, and the same while a request to the leader is waiting.
+/// Between two looks, and the same while the leader is in doubt.
 const TICK: Duration = Duration::from_millis(200);
 const WAITING_TICK: Duration = Duration::from_millis(50);
 /// The next in order waits this long for the one before.
-const HEAD_START: Duration = Duration::from_millis(600);
+const HEAD_START: Duration = Duration::from_millis(300);
+/// How long a follower with too short a log waits for entries, or for another follower to stand.
+const OUTLOGGED_WAIT: Duration = Duration::from_millis(600);
 /// A bad link may yet turn out to be a bad follower, for which the leader need not change.
 const LINK_WAIT: Duration = Duration::from_millis(1200);
 /// How long a new leader is kept although writes have stopped, or although it is impaired. Each further leader that does no
@@ -66,6 +70,18 @@ impl Replica {
         let others = voters.iter().filter_map(|id| state.links.get(id)).filter(agrees);
         state.own.stalled_in == Some(term) && others.count() + 1 > voters.len() / 2
     }
+
+    /// Whether so many followers have a longer log that the others are no quorum. A sick leader's entries arrive unevenly.
+    async fn is_outlogged(&self, leader: u64) -> bool {
+        let voters: Vec<u64> = self.raft.voter_ids().collect();
+        let others = voters.iter().filter(|id| ![leader, self.id()].contains(id));
+        let probes = join_all(others.map(|id| self.probe(*id, WAITING_TICK))).await;
+
+        let own = self.health_report().last_index;
+        let longer = probes.iter().flatten().filter(|probed| probed.report.last_index > own).count();
+        let supporters = voters.len().saturating_sub(longer + 1);
+        longer > 0 && supporters <= voters.len() / 2
+    }
 }
 
 /// The time in which one member has led, as this one has seen it.
@@ -92,8 +108,8 @@ impl Tenure {
         doublings.is_none_or(|doublings| self.began.elapsed() >= first * (1 << doublings.min(DOUBLINGS_MAX)))
     }
 
-    /// Whether this member should stand now.
-    fn is_over(&mut self, replica: &Replica) -> bool {
+    /// For how long it has been this member's turn to stand, if it is.
+    fn overdue(&mut self, replica: &Replica) -> Option<Duration> {
         let health = &replica.health;
         let leader = self.vote.leader_id.voted_for;
         let is_stalled = replica.has_stalled_quorum(self.vote.leader_id.term);
@@ -109,20 +125,21 @@ impl Tenure {
             || is_impaired && self.has_outlasted(KEPT_IMPAIRED)
             || matches!(verdict, Some(Symptom::Clock { .. }));
         self.due = is_due.then(|| self.due.unwrap_or_else(Instant::now));
-        let Some(due) = self.due else { return false };
+        let due = self.due?;
 
         let is_only_link = !is_stalled && verdict.is_none();
         if is_only_link && health.state.lock().links.values().any(Link::may_be_stuck) {
             // This member's own link to the other end may be no better.
-            return false;
+            return None;
         }
         let may_lead = |id: &u64| *id != leader && health.is_fit(*id) && !replica.is_tie_breaker(*id);
         let mut successors = (0..).zip(replica.voters_by_handicap().into_iter().filter(may_lead));
-        let Some((rank, _)) = successors.find(|(_, id)| *id == replica.id()) else { return false };
+        let (rank, _) = successors.find(|(_, id)| *id == replica.id())?;
 
         let wait = if is_only_link { LINK_WAIT } else { Duration::ZERO };
         let is_able = !replica.election.is_retired() && !replica.lags_on_its_disk();
-        is_able && due.elapsed() >= wait + HEAD_START.max(replica.timing().election_max) * rank
+        let turn = wait + HEAD_START.max(replica.timing().election_max) * rank;
+        due.elapsed().checked_sub(turn).filter(|_| is_able)
     }
 }
 
@@ -147,10 +164,11 @@ pub(crate) async fn run(replica: Weak<Replica>) {
         let leader = vote.leader_id.voted_for;
         let waited = if leader == replica.id() { Duration::ZERO } else { replica.wait_for(leader) };
         stall.look(waited.min(tenure.began.elapsed()), rest, replica.wal.retained_bytes());
-        rest = if waited > WAITING_TICK { WAITING_TICK } else { TICK };
+        rest = if waited > WAITING_TICK || tenure.due.is_some() { WAITING_TICK } else { TICK };
         let has_stopped = !waited.is_zero() && stall.has_stopped(replica.explained_wait(leader));
         replica.health.note_wait(waited, has_stopped.then_some(vote));
-        if !tenure.is_over(&replica) {
+        let Some(overdue) = tenure.overdue(&replica) else { continue };
+        if overdue < OUTLOGGED_WAIT && replica.is_outlogged(leader).await {
             continue;
         }
 

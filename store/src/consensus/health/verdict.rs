@@ -76,6 +76,8 @@ pub(crate) struct Report {
     pub(super) is_starved: bool,
     /// The term in which its writes have stopped, while they have.
     pub(super) stalled_in: Option<u64>,
+    /// The index of the last entry in its log.
+    pub(super) last_index: Option<u64>,
     /// Its zone, which is empty if it has none. For a moment after its start, it does not know.
     pub(super) zone: Option<String>,
     /// How long a round trip to the nearest quorum takes.
