@@ -100,7 +100,7 @@ fn mistakes_install_nothing(site: &Site) {
     let agent = format!("kontiki install agent {JOIN} --token NODE_TOKEN");
     for (line, fix) in [
         (format!("{agent}x"), "kontiki token create"),
-        (format!("kontiki install server {JOIN} --token NODE_TOKEN"), "is for a Node"),
+        (format!("kontiki install server {JOIN} --token NODE_TOKEN"), "is for a node"),
         (agent.replace("NODE_TOKEN", "kontiki1.other.cluster.token"), "that the token is from this cluster"),
         (agent.replace(":6443", ":2379"), "the port (6443 by default)"),
         (agent.replace("10.0.0.1", "10.0.0.2"), "check the address"),

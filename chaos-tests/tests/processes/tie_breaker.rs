@@ -62,6 +62,12 @@ impl Site {
         })
     }
 
+    /// The flags that join one machine through m1, with a new token for this role.
+    fn join_flags(&self, role: &str) -> String {
+        let token = self.until("", || self.kontiki(&format!("token create --role {role} --dir m1")));
+        format!("--join https://{ADDRESS}:6443 --token {token}")
+    }
+
     fn until_highly_available(&self) -> String {
         self.until("Quorum: 1 voter may fail", || self.kontiki("master list --dir m1"))
     }
@@ -90,10 +96,12 @@ fn two_masters_and_a_tie_breaker_survive_either_master_and_a_rotation() {
     take_address();
     let site = Site(tempfile::tempdir().unwrap());
     let m1 = site.start("m1", "--init");
-    let token = site.until("", || site.kontiki("token create --role master --uses 2 --dir m1"));
-    let join = format!("--join https://{ADDRESS}:6443 --token {token}");
+    let m2 = site.start("m2", &format!("{M2_PORTS} {}", site.join_flags("master")));
+    let join = site.join_flags("tie-breaker");
     site.is_refused(&format!("server --dir t {TIE_BREAKER} {join} --tls-san a.test"), "--tls-san has no effect");
-    let m2 = site.start("m2", &format!("{M2_PORTS} {join}"));
+    // The token has one use, which this refusal leaves.
+    let without_flag = format!("server --dir t --name t --advertise-address {ADDRESS} {join}");
+    site.is_refused(&without_flag, "the token is for a tie-breaker: add --tie-breaker");
     let tie_breaker = site.start("t", &format!("{TIE_BREAKER} {join}"));
 
     assert!(site.until_highly_available().contains("tie-breaker"));
@@ -111,9 +119,8 @@ fn two_masters_and_a_tie_breaker_survive_either_master_and_a_rotation() {
     drop(tie_breaker);
     site.assert_tie_breaker_has_only_its_own_key();
     site.is_refused("recover --dir t", "run this on another master");
-    let token = site.until("", || site.kontiki("token create --role master --dir m1"));
-    let reinstalled = format!("server --dir new --name t --advertise-address {ADDRESS} --join https://{ADDRESS}:6443");
-    site.is_refused(&format!("{reinstalled} --token {token}"), "t is a tie-breaker: add --tie-breaker");
+    let reinstalled = format!("server --dir new --name t --advertise-address {ADDRESS} {}", site.join_flags("master"));
+    site.is_refused(&reinstalled, "t is a tie-breaker: add --tie-breaker");
     let _tie_breaker = site.start("t", "");
 
     // Only the tie-breaker can tell m1 what was written without it.

@@ -192,7 +192,7 @@ pub(crate) fn a_machine_without_a_valid_token_is_told_why_and_gets_nothing(clust
     let said = join(&parts.join("."), "agent");
     assert!(!said.success && said.all().contains("kontiki token create"), "{}", said.all());
     let said = join(good.trim(), "server");
-    assert!(!said.success && said.all().contains("is for a Node"), "{}", said.all());
+    assert!(!said.success && said.all().contains("is for a node"), "{}", said.all());
     assert!(!folder.path().join("agent").exists() && !folder.path().join("server/pki").exists());
 }
 

@@ -101,8 +101,7 @@ fn table(tokens: &List<Listed>) -> String {
     let mut rows = vec![["ID", "ROLE", "STATUS", "USES LEFT", "EXPIRES"].map(str::to_owned).to_vec()];
     for Listed { id, role, status, uses_left, expires } in &tokens.items {
         let expires = if role.is_some() && expires.is_none() { "never".to_owned() } else { cell(*expires) };
-        let role = cell(role.map(|role| format!("{role:?}").to_lowercase()));
-        rows.push(vec![id.clone(), role, (*status).to_owned(), cell(*uses_left), expires]);
+        rows.push(vec![id.clone(), cell(*role), (*status).to_owned(), cell(*uses_left), expires]);
     }
     align(&rows)
 }

@@ -105,18 +105,20 @@ async fn preview(
         let preview::Request { token, role } = decode(&body)?;
         if service.calling_node(&request).is_err() {
             let token: Token = token.parse()?;
+            // Both kinds of master get the same preview, which holds no secret.
+            let needed = if role == Role::Master { Role::TieBreaker } else { role };
             service.store.read_index().await?;
-            token.spend(&service.store.view(), role, 1)?;
+            token.spend(&service.store.view(), needed, 1)?;
         }
 
         let masters = match role {
             Role::Node => [service.masters().await?, service.external_addresses_for(&headers)?].concat(),
-            Role::Master => {
+            Role::Master | Role::TieBreaker => {
                 let urls = service.members().into_iter().flat_map(|member| member.peer_urls);
                 urls.map(|url| url.trim_start_matches("https://").to_owned()).collect()
             }
         };
-        let roster = (role == Role::Master).then(|| service.roster()).transpose()?;
+        let roster = (role != Role::Node).then(|| service.roster()).transpose()?;
         let addresses = kontiki_host::machine::addresses().map(|(address, _)| address).collect();
         anyhow::Ok(Preview { ranges: Ranges::of(&service.settings), masters, addresses, roster })
     };
@@ -193,10 +195,12 @@ impl JoinService {
         let request: MasterRequest = decode(body)?;
         machine::check_name(&request.name)?;
         request.tie_breaker.as_deref().map(kontiki_pki::requested_key).transpose()?;
+        let role = if request.tie_breaker.is_some() { Role::TieBreaker } else { Role::Master };
+
         // The use is taken last, because a join that the store defers is repeated.
         let token: Token = request.token.parse()?;
         self.store.read_index().await?;
-        token.spend(&self.store.view(), Role::Master, 1)?;
+        token.spend(&self.store.view(), role, 1)?;
 
         // A rotation must know of the master from the moment that it is a member.
         let key = MasterStatus::row(request.member_id);
@@ -234,7 +238,7 @@ impl JoinService {
             None => Credentials::Keys(Box::new(self.shared_keys())),
         };
 
-        self.use_master_token(&token).await?;
+        self.use_token(&token, role).await?;
         tracing::info!(name = request.name, member = format!("{:016x}", request.member_id), "master admitted");
         Ok(MasterResponse { settings: self.settings.clone(), members: others, credentials })
     }
@@ -278,10 +282,10 @@ impl JoinService {
     }
 
     /// Takes one use from a token: compare-and-swap, so that two machines never share one.
-    async fn use_master_token(&self, token: &Token) -> Result<()> {
+    async fn use_token(&self, token: &Token, role: Role) -> Result<()> {
         for _ in 0..RACES_MAX {
             self.store.read_index().await?;
-            let txn = token.spend(&self.store.view(), Role::Master, 1)?;
+            let txn = token.spend(&self.store.view(), role, 1)?;
             if self.store.txn(txn, Proposal::default()).await?.succeeded {
                 return Ok(());
             }

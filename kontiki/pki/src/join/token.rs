@@ -5,7 +5,7 @@
 
 use std::{fmt, str::FromStr};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
@@ -29,14 +29,40 @@ const PREFIX: &str = "kontiki1";
 /// A wrong ID and a wrong secret get the same refusal.
 const UNKNOWN: &str = "the token is not known here: create a new one with `kontiki token create` on a master";
 
-/// The role that a join token grants.
+/// The role that a join token grants. A release that does not know a role cannot read the record, and so refuses the token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "kebab-case")]
 pub enum Role {
     /// A master: receives the CA keys.
     Master,
     /// A node: receives a certificate for `system:node:<name>`.
     Node,
+    /// A master that only votes: receives none of the cluster's keys.
+    TieBreaker,
+}
+
+impl fmt::Display for Role {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(formatter)
+    }
+}
+
+impl Role {
+    /// Fails unless a token of this role admits a machine that asks for the role `wanted`.
+    fn admit(self, wanted: Self) -> Result<()> {
+        let create = format!("create one with `kontiki token create --role {wanted}`");
+        match (self, wanted) {
+            _ if self == wanted => Ok(()),
+            // The holder of a master's token could have all keys anyway.
+            (Self::Master, Self::TieBreaker) => Ok(()),
+            (Self::TieBreaker, Self::Master) => {
+                bail!(
+                    "the token is for a tie-breaker: add --tie-breaker. For a master with the cluster's keys, {create}"
+                )
+            }
+            _ => bail!("the token is for a {self}, not for a {wanted}: {create}"),
+        }
+    }
 }
 
 /// A token as its holder has it. Its text is a secret.
@@ -112,7 +138,7 @@ impl Token {
         // Hashes are compared, so how long it takes tells nothing about the secret.
         let same = hash(self.secret.as_bytes()) == record.secret_hash;
         ensure!(same, UNKNOWN);
-        ensure!(record.role == role, "the token is for a {:?}, not for a {role:?}", record.role);
+        record.role.admit(role)?;
         ensure!(
             now < record.expires,
             "the token has expired: create a new one with `kontiki token create` on a master"
@@ -140,9 +166,7 @@ impl FromStr for Token {
     fn from_str(text: &str) -> Result<Self> {
         let parts: Vec<&str> = text.trim().split('.').collect();
         let [PREFIX, authority_hash, id, secret] = parts[..] else {
-            anyhow::bail!(
-                "not a join token: the format is {PREFIX}.<hash>.<id>.<secret>, as `kontiki token create` prints it"
-            );
+            bail!("not a join token: the format is {PREFIX}.<hash>.<id>.<secret>, as `kontiki token create` prints it");
         };
         let well_formed =
             |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b));
@@ -194,6 +218,33 @@ mod tests {
         assert!(other.check(&record, Role::Node, 99).is_err());
         record.uses_left = 0;
         assert!(read.check(&record, Role::Node, 99).is_err());
+    }
+
+    #[test]
+    fn a_tie_breakers_token_admits_nothing_else() {
+        let refusal = |wanted| Role::TieBreaker.admit(wanted).unwrap_err().to_string();
+        assert!(refusal(Role::Master).contains("add --tie-breaker"));
+        assert!(refusal(Role::Node).contains("--role node"));
+
+        let admits_tie_breaker = |role: Role| role.admit(Role::TieBreaker).is_ok();
+        assert_eq!([Role::TieBreaker, Role::Master, Role::Node].map(admits_tie_breaker), [true, true, false]);
+    }
+
+    #[test]
+    fn format_35_has_a_role_that_0_5_0_cannot_take_for_another() {
+        #[derive(Deserialize)]
+        #[serde(rename_all = "lowercase")]
+        enum ReleasedRole {
+            Master,
+            Node,
+        }
+
+        let stored = include_str!("../../../../testing/fixtures/format-35/token.json");
+        let record: Record = serde_json::from_str(stored).unwrap();
+        assert_eq!(record.role, Role::TieBreaker);
+
+        let written = serde_json::to_value(record.role).unwrap();
+        assert!(serde_json::from_value::<ReleasedRole>(written).is_err());
     }
 
     #[test]
