@@ -67,7 +67,10 @@ pub use member::{
     status::Status,
     store::Store,
 };
-pub use membership::{JoinOptions, Member, planner::voters_among};
+pub use membership::{
+    JoinOptions, Member,
+    planner::{voters_across, voters_among},
+};
 pub use mvcc::{
     overflow::set_overflow,
     range::KeyRange,

@@ -102,6 +102,21 @@ pub fn voters_among(members: usize) -> usize {
     }
 }
 
+/// How many healthy members vote so that any one zone may fail; `None` if no choice allows that. `zones` has each member's zone.
+pub fn voters_across(zones: &[&str]) -> Option<usize> {
+    let healthy = |(id, zone): (usize, &&str)| Candidate {
+        id: id as u64,
+        role: Role::Voter,
+        condition: Condition::Fit,
+        zone: zones.iter().position(|other| other == zone).unwrap_or(id) as u64,
+        is_leaving: false,
+    };
+    let members = Vec::from_iter(zones.iter().enumerate().map(healthy));
+
+    let voters = best_spread(&Vec::from_iter(&members), voters_among(members.len()))?;
+    Some(voters.len())
+}
+
 /// The change that is due and safe, if any. Among equal members, the earlier one gets the vote.
 pub(crate) fn plan(members: &[Candidate]) -> Option<Plan> {
     let before: BTreeSet<u64> = members.iter().filter(|member| member.votes()).map(|member| member.id).collect();
@@ -111,8 +126,7 @@ pub(crate) fn plan(members: &[Candidate]) -> Option<Plan> {
     let count = voter_count(members);
     let by_rank: BTreeSet<u64> = ranked.iter().take(count).map(|member| member.id).collect();
 
-    // Three voters that survive the loss of any zone are better than five that do not.
-    let spread = across_zones(&ranked, count).or_else(|| across_zones(&ranked, count.min(FEW_VOTERS)));
+    let spread = best_spread(&ranked, count);
     let is_for_zones = spread.as_ref().is_some_and(|spread| *spread != by_rank);
     let voters = spread.unwrap_or(by_rank);
 
@@ -148,6 +162,11 @@ fn voter_count(members: &[Candidate]) -> usize {
 
     // Lost voters fill the places for which there is nobody else.
     voters_among(available).max(eligible.min(FEW_VOTERS))
+}
+
+/// Three voters that survive the loss of any zone are better than five that do not.
+fn best_spread(ranked: &[&Candidate], count: usize) -> Option<BTreeSet<u64>> {
+    across_zones(ranked, count).or_else(|| across_zones(ranked, count.min(FEW_VOTERS)))
 }
 
 /// The best so many voters that keep a majority without any one zone, if there are such.

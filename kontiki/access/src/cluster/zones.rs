@@ -2,12 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use store::voters_among;
+use store::{voters_across, voters_among};
 
 use super::{Cluster, FORMAT_ZONES, Host};
-
-/// The fewest voters that tolerate a failure.
-const FEW_VOTERS: usize = 3;
 
 impl Cluster {
     /// Deals the masters to these zones in turn, and likewise the other hosts. Without zones, nothing changes.
@@ -36,32 +33,27 @@ impl Cluster {
         in_zone.map(|host| host.name.clone()).collect()
     }
 
-    /// How many masters vote when all are healthy. Three that survive the loss of any zone are preferred to five that do not.
+    /// How many masters vote when all are healthy.
     pub fn voters(&self) -> usize {
-        let usual = voters_among(self.masters().count());
-        if self.may_lose_any_zone() && !can_spread(self.masters(), usual) { FEW_VOTERS } else { usual }
+        spread_voters(self.masters()).unwrap_or_else(|| voters_among(self.masters().count()))
     }
 
     /// Whether the masters are in enough zones to keep a quorum without any one of them.
     pub fn may_lose_any_zone(&self) -> bool {
-        can_spread(self.masters(), FEW_VOTERS)
+        spread_voters(self.masters()).is_some()
     }
 
     /// Whether the voters with these names are spread over the zones, as far as the masters allow it.
     pub fn is_spread(&self, voters: &[&str]) -> bool {
         let hosts = self.masters().filter(|host| voters.contains(&host.name.as_str()));
-        !self.may_lose_any_zone() || can_spread(hosts, voters.len())
+        !self.may_lose_any_zone() || spread_voters(hosts) == Some(voters.len())
     }
 }
 
-/// Whether so many voters can be chosen among the masters that each zone has only a minority of them.
-fn can_spread<'a>(masters: impl Iterator<Item = &'a Host>, voters: usize) -> bool {
-    let mut zones = Vec::from_iter(masters.filter_map(|host| host.zone.as_deref()));
-    zones.sort_unstable();
-
-    let minority = voters.saturating_sub(1) / 2;
-    let places: usize = zones.chunk_by(|one, next| one == next).map(|zone| zone.len().min(minority)).sum();
-    places >= voters
+/// How many of these masters the planner lets vote so that any one zone may fail, if it can.
+fn spread_voters<'a>(masters: impl Iterator<Item = &'a Host>) -> Option<usize> {
+    let zones = Vec::from_iter(masters.filter_map(|host| host.zone.as_deref()));
+    voters_across(&zones)
 }
 
 #[cfg(test)]
