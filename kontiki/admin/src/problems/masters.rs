@@ -125,8 +125,11 @@ fn member(member: &MemberReport, store: &StoreReport, has_quorum: bool) -> Optio
     let is_replaced = store.members.iter().any(|other| other.name == *name && other.state.is_some());
     if let Some(problem) = member.problem() {
         let fix = match &member.state {
+            None if is_replaced => {
+                let first = if has_quorum { "" } else { "restore the quorum, and then " };
+                format!("another master has its name now: {first}run `kontiki master remove {name}`")
+            }
             None if !has_quorum => format!("start it ({START}) and open its ports"),
-            None if is_replaced => format!("another master has its name now: run `kontiki master remove {name}`"),
             None if member.tie_breaker => format!(
                 "start it ({START}) and open its ports; if it is gone, run `kontiki master remove {name}`, and join another \
                  machine with --tie-breaker"
@@ -300,9 +303,12 @@ mod tests {
 
     #[test]
     fn a_dead_master_whose_name_is_in_use_again_is_only_to_be_removed() {
-        let mut store = store(3, 0);
-        store.members.push(MemberReport { name: "m2".into(), ..MemberReport::default() });
-        judge(&store, &[]).1[1].assert(Level::Failed, &["another master has its name", "master remove m2"]);
+        let of_namesake = |mut store: StoreReport| {
+            store.members.push(MemberReport { name: "m1".into(), ..MemberReport::default() });
+            judge(&store, &[]).1.pop().expect("a finding")
+        };
+        of_namesake(store(3, 0)).assert(Level::Failed, &["has its name now: run `kontiki master remove m1`"]);
+        of_namesake(store(1, 2)).assert(Level::Failed, &["restore the quorum", "master remove m1"]);
     }
 
     #[test]
