@@ -13,6 +13,10 @@ use crate::connection::Connection;
 
 /// The source of the Events about changes of role.
 pub const ROLES_COMPONENT: &str = "kontiki-roles";
+/// The reason of the Event about a master that has lost its vote.
+pub const DEMOTED: &str = "Demoted";
+/// In the message of an Event, what stands between the change and its cause.
+pub const BECAUSE: &str = ", because ";
 const NAMESPACE: &str = "kube-system";
 /// A list needs a quorum, and the commands that show it do not.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -34,6 +38,9 @@ pub struct RoleChange {
     pub time: Timestamp,
     /// The master, the change and its reason.
     pub message: String,
+    /// The master's name, if it has lost its vote.
+    #[serde(skip)]
+    demoted: Option<String>,
 }
 
 impl RoleChange {
@@ -45,8 +52,19 @@ impl RoleChange {
 
         // Their times are whole seconds, and come from several clocks.
         events.sort_by_key(|event| event.metadata.resource_version.as_ref()?.parse::<u64>().ok());
-        let read = |event: Event| Some(Self { time: event.last_timestamp?.0, message: event.message? });
-        Ok(events.into_iter().filter_map(read).collect())
+        Ok(events.into_iter().filter_map(Self::of).collect())
+    }
+
+    /// The change that an Event reports, unless that is incomplete.
+    pub fn of(event: Event) -> Option<Self> {
+        let demoted = event.involved_object.name.filter(|_| event.reason.as_deref() == Some(DEMOTED));
+        Some(Self { time: event.last_timestamp?.0, message: event.message?, demoted })
+    }
+
+    /// Why the master with this name has lost its vote, if this is that change.
+    pub fn cause_of_demotion(&self, name: &str) -> Option<&str> {
+        let (_, cause) = self.message.split_once(BECAUSE)?;
+        (self.demoted.as_deref() == Some(name)).then_some(cause)
     }
 
     /// The message with its age, safe for a terminal.

@@ -4,6 +4,7 @@
 //! on this crate; the callers therefore pass it in. **A check that could not look is listed as such, and never counts as passed.**
 
 mod backups;
+mod demotions;
 mod encryption;
 pub(crate) mod hosts;
 pub(crate) mod masters;

@@ -6,7 +6,7 @@ use client::{
     EventRecorder,
     event_recorder::{Event, Severity},
 };
-use kontiki_access::master_events::{ROLES_COMPONENT, subject};
+use kontiki_access::master_events::{BECAUSE, DEMOTED, ROLES_COMPONENT, subject};
 use store::{RoleChange, Transition};
 use tokio::sync::broadcast::{Receiver, error::RecvError};
 use tokio_util::sync::CancellationToken;
@@ -41,8 +41,8 @@ fn event(RoleChange { name, transition, reason: cause }: &RoleChange) -> Event {
         Transition::Elected => (Severity::Normal, "Elected", "began to lead"),
         Transition::SteppedDown => (Severity::Normal, "SteppedDown", "stepped down"),
         Transition::Promoted => (Severity::Normal, "Promoted", "became a voter"),
-        Transition::Demoted => (Severity::Warning, "Demoted", "became a spare"),
+        Transition::Demoted => (Severity::Warning, DEMOTED, "became a spare"),
     };
-    let message = format!("master {name} {what}, because {cause}");
+    let message = format!("master {name} {what}{BECAUSE}{cause}");
     Event { about: subject(name), severity, reason: reason.to_owned(), message }
 }

@@ -13,7 +13,7 @@ use kontiki_access::{
 use kontiki_preflight::{Finding, Level};
 use kontiki_upgrade::summary::Summary;
 
-use super::{Problems, backups, encryption, hosts, masters, nodes, notices, upgrade};
+use super::{Problems, backups, demotions, encryption, hosts, masters, nodes, notices, upgrade};
 use crate::memory_budget;
 
 /// The results of all checks, and what they have read.
@@ -81,6 +81,11 @@ impl Survey {
             survey.checks.extend(nodes::count(&agents.nodes, survey.objects.as_ref()));
         }
         survey.name_culprits();
+
+        if has_quorum && let Ok(group) = store {
+            let changes = Box::pin(demotions::changes(connection, group)).await;
+            demotions::explain(&mut survey.checks, group, &changes);
+        }
         Ok(survey)
     }
 
