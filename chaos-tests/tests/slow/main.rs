@@ -44,6 +44,7 @@ mod rotation;
 mod sick_machines;
 mod slow_links;
 mod stack;
+mod tie_breaker;
 mod upgrade;
 mod upgrade_command;
 mod volume_pauses;
