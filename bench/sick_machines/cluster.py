@@ -1,4 +1,4 @@
-"""What faults and clients need from three machines, whether these run Kontiki or etcd."""
+"""What faults and clients need from the machines, whether these run Kontiki or etcd."""
 
 import abc
 import base64
@@ -9,7 +9,7 @@ import os
 import queue
 import select
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -84,9 +84,10 @@ class Client:
 class Cluster(abc.ABC):
     """Each host is a network namespace, whose eth0 leads to the port p-HOST of a bridge in the namespace `fabric`."""
 
-    def __init__(self, program: Path, directory: Path) -> None:
+    def __init__(self, program: Path, directory: Path, hosts: Sequence[str] = HOSTS) -> None:
         self.program = program
         self.directory = directory
+        self.hosts = hosts
 
     @abc.abstractmethod
     def start(self, cleanup: contextlib.ExitStack, logs: Path) -> None:
@@ -139,7 +140,7 @@ class Cluster(abc.ABC):
 
     def leader(self) -> str | None:
         claims = []
-        for host in HOSTS:
+        for host in self.hosts:
             with contextlib.suppress(*FAILURES):
                 if self.metric(host, "etcd_server_is_leader"):
                     claims.append((self.term(host), host))
@@ -160,4 +161,4 @@ class Cluster(abc.ABC):
         return True
 
     def is_well(self) -> bool:
-        return all(self.is_ready(host) and self.takes_writes(host) for host in HOSTS)
+        return all(self.is_ready(host) and self.takes_writes(host) for host in self.hosts)

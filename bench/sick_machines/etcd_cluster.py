@@ -1,15 +1,14 @@
-"""Three members of etcd with its defaults, on a network like that of `kontiki up`. Clients use its JSON gateway."""
+"""Members of etcd with its defaults, on a network like that of `kontiki up`. Clients use its JSON gateway."""
 
 import base64
 import contextlib
 import os
 import subprocess
+from collections.abc import Sequence
 from pathlib import Path
 
 from cluster import HOSTS, READ_SECONDS, WRITE_BYTES, WRITE_SECONDS, Client, Cluster, Endpoint, random_text
 from system import run
-
-ADDRESSES = {host: f"10.213.0.{11 + number}" for number, host in enumerate(HOSTS)}
 
 
 def encode(text: str) -> str:
@@ -17,10 +16,14 @@ def encode(text: str) -> str:
 
 
 class Etcd(Cluster):
+    def __init__(self, program: Path, directory: Path, hosts: Sequence[str] = HOSTS) -> None:
+        super().__init__(program, directory, hosts)
+        self.addresses = {host: f"10.213.0.{11 + number}" for number, host in enumerate(hosts)}
+
     def start(self, cleanup: contextlib.ExitStack, logs: Path) -> None:
         self.logs = logs
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
-        for host in ("fabric", *HOSTS):
+        for host in ("fabric", *self.hosts):
             run("ip", "netns", "add", self.namespace(host))
             cleanup.callback(run, "ip", "netns", "delete", self.namespace(host))
         run("ip", "link", "add", "etcd", "type", "veth", "peer", "name", "root", "netns", self.namespace("fabric"))
@@ -28,7 +31,7 @@ class Etcd(Cluster):
         run("ip", "-batch", "-", stdin="address add 10.213.0.1/24 dev etcd\nlink set etcd up\n")
         self.run_on("fabric", "ip link add br0 up type bridge")
         self.run_on("fabric", "ip link set root master br0 up")
-        for host, address in ADDRESSES.items():
+        for host, address in self.addresses.items():
             peer = f"peer name eth0 netns {self.namespace(host)}"
             self.run_on("fabric", f"ip link add p-{host} master br0 type veth {peer}")
             self.run_on(host, "ip -batch -", f"link set lo up\naddress add {address}/24 dev eth0\nlink set eth0 up\n")
@@ -39,7 +42,7 @@ class Etcd(Cluster):
         return f"etcd-{os.getpid()}-{host}"
 
     def member(self, host: str, timeout: float = WRITE_SECONDS) -> Endpoint:
-        return Endpoint(ADDRESSES[host], 2379, timeout)
+        return Endpoint(self.addresses[host], 2379, timeout)
 
     def data(self, host: str) -> Path:
         return self.directory / host
@@ -55,7 +58,8 @@ class Etcd(Cluster):
 
     def power_on(self, host: str) -> None:
         self.run_on("fabric", f"ip link set p-{host} up")
-        url = f"http://{ADDRESSES[host]}"
+        url = f"http://{self.addresses[host]}"
+        peers = ",".join(f"{name}=http://{address}:2380" for name, address in self.addresses.items())
         command = [
             "nsenter",
             f"--net=/run/netns/{self.namespace(host)}",
@@ -66,7 +70,7 @@ class Etcd(Cluster):
             f"--advertise-client-urls={url}:2379",
             f"--listen-peer-urls={url}:2380",
             f"--initial-advertise-peer-urls={url}:2380",
-            "--initial-cluster=" + ",".join(f"{name}=http://{address}:2380" for name, address in ADDRESSES.items()),
+            f"--initial-cluster={peers}",
         ]
         with (self.logs / f"{host}.log").open("ab") as log:
             self.processes[host] = subprocess.Popen(command, stdout=log, stderr=log)
