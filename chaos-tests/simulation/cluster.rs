@@ -120,10 +120,11 @@ pub(crate) struct Cluster {
     pub(crate) net: Net,
     rng: Rng,
     settings: Settings,
+    timing: Timing,
     state: Arc<Mutex<State>>,
 }
 
-fn config(member: Place, limits: Limits, start: Start, introduced: BTreeMap<Place, String>) -> Config {
+fn config(member: Place, timing: Timing, limits: Limits, start: Start, introduced: BTreeMap<Place, String>) -> Config {
     let nowhere = (Ipv4Addr::LOCALHOST, 0).into();
     Config {
         dir: format!("/member-{member}").into(),
@@ -142,7 +143,7 @@ fn config(member: Place, limits: Limits, start: Start, introduced: BTreeMap<Plac
         },
         start,
         introduced,
-        timing: Timing::default(),
+        timing,
         limits,
     }
 }
@@ -158,8 +159,13 @@ fn client_url(member: Place) -> String {
 impl Cluster {
     /// Members 1 to `members`, of which as many vote as ever will.
     pub(crate) async fn create(rng: &Rng, settings: Settings) -> Self {
+        Self::create_with(rng, settings, Timing::default()).await
+    }
+
+    /// The same with other times than the product's.
+    pub(crate) async fn create_with(rng: &Rng, settings: Settings, timing: Timing) -> Self {
         let members = settings.members;
-        let cluster = Self { net: Net::new(rng.fork()), rng: rng.fork(), settings, state: Arc::default() };
+        let cluster = Self { net: Net::new(rng.fork()), rng: rng.fork(), settings, timing, state: Arc::default() };
         cluster.start(1, Start::Init).await.expect("the first member starts");
         for member in 2..=members {
             let first = cluster.member(1).expect("the first member runs");
@@ -242,7 +248,8 @@ impl Cluster {
             hold: Some(hold.clone()),
             injected_bug: self.settings.injected_bug,
         };
-        let store = Store::start_in(config(member, self.settings.limits, start, introduced), env).await?;
+        let config = config(member, self.timing, self.settings.limits, start, introduced);
+        let store = Store::start_in(config, env).await?;
         let zone = self.state.lock().zones.get(&member).copied();
         store.set_zone(&String::from_iter(zone));
         let generation = self.rng.bits();

@@ -1,12 +1,13 @@
 //! The voters follow the members' health: losses, returns, flapping and cold starts, with the default times.
 
+mod flapping;
 mod tie_breaker;
 mod zones;
 
 use std::{collections::BTreeSet, time::Duration};
 
 use proto::etcdserverpb::PutRequest;
-use store::{Proposal, Store};
+use store::{Proposal, Store, Timing};
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -27,11 +28,15 @@ const SOON: Duration = Duration::from_secs(5);
 
 /// Runs a scenario on so many members, once for each seed.
 fn scenario(members: u64, run: impl AsyncFn(&Cluster, &Rng) -> Result<(), String> + Sync) {
+    scenario_with(members, Timing::default(), run);
+}
+
+fn scenario_with(members: u64, timing: Timing, run: impl AsyncFn(&Cluster, &Rng) -> Result<(), String> + Sync) {
     let (_, failure) = run_all(Choice::of_the_environment(SEEDS, &[]).seeds(), |seed| {
         let story = async {
             let rng = Rng::new(seed);
             let settings = Settings { members, limits: LIMITS, injected_bug: None, tenant: None };
-            let cluster = Cluster::create(&rng, settings).await;
+            let cluster = Cluster::create_with(&rng, settings, timing).await;
             let _closing = cluster.net.closing();
             serves(&cluster, SOON).await?;
             run(&cluster, &rng).await?;

@@ -11,7 +11,7 @@ use crate::timing::at_most;
 const LEADS_MAX: Duration = Duration::from_secs(2);
 
 /// Adds a distant tie-breaker, and waits until it votes.
-async fn add_tie_breaker(cluster: &Cluster) -> Result<Place, String> {
+pub(super) async fn add_tie_breaker(cluster: &Cluster) -> Result<Place, String> {
     cluster.add_tie_breaker().await;
     let place = cluster.places().len() as Place;
     cluster.sicken(place, FAR_AWAY);

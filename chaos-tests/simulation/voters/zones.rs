@@ -11,7 +11,7 @@ use crate::{
 pub(super) const ZONES: [char; 3] = ['a', 'b', 'c'];
 pub(super) const FAR_AWAY: Sickness = Sickness::Links(Flaw::Distant { round_trip: Duration::from_millis(40) });
 
-fn survives_any_zone(cluster: &Cluster, voters: &BTreeSet<Place>) -> bool {
+pub(super) fn survives_any_zone(cluster: &Cluster, voters: &BTreeSet<Place>) -> bool {
     let in_zone = |zone| cluster.in_zone(zone).iter().filter(|place| voters.contains(place)).count();
     ZONES.into_iter().all(|zone| 2 * in_zone(zone) < voters.len())
 }
