@@ -102,10 +102,10 @@ fn kill(cluster: &Cluster, master: &str) {
 }
 
 /// Delays the packets that one host sends, until it is dropped.
-struct Delay(Child);
+pub(crate) struct Delay(Child);
 
 impl Delay {
-    fn new(cluster: &Cluster, host: &str, address: &str, millis: u64) -> Self {
+    pub(crate) fn new(cluster: &Cluster, host: &str, address: &str, millis: u64) -> Self {
         let netns = format!("kontiki-{}-{host}", cluster.tag());
         let mut command = Command::new("ip");
         command.args([

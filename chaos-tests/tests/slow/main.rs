@@ -41,6 +41,7 @@ mod restore_namespace;
 mod roles;
 mod rolling_upgrade;
 mod rotation;
+mod self_repair;
 mod sick_machines;
 mod slow_links;
 mod stack;
