@@ -83,7 +83,7 @@ async fn start_cold(cluster: &Cluster, rng: &Rng) {
 
 /// Writes new keys through one member whenever it runs, and records those that are acknowledged. It never returns.
 async fn write_through(cluster: &Cluster, place: Place, rng: Rng, acknowledged: &RefCell<Vec<String>>) {
-    for number in 0_u64.. {
+    for number in 0..u64::MAX {
         let key = format!("k{place}-{number}");
         if let Some(store) = cluster.member(place)
             && put(&store, &key).await.is_ok()
