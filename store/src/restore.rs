@@ -253,11 +253,11 @@ fn apply(machine: &StateMachine, entry: Entry) -> Result<(), Failure> {
 /// Makes the state the beginning of a new group in an empty directory: its only member starts there as after a restart.
 /// The directory is complete once this returns, and no member can start in it before.
 pub fn plant(dir: &Path, view: &View, seed_member: &SeedMember, skip: i64) -> Result<Contents, RestoreError> {
-    plant_with_row(dir, view, seed_member, skip, &|_| None, None)
+    plant_with_row(dir, view, seed_member, skip, &|_| None, None, &|_| false)
 }
 
 /// Like [`plant`], with the values that `revise` returns in place of the current ones. The key of `row` gets its value whether or
-/// not the state has it.
+/// not the state has it. The keys that are `left_out` are missing, unless `skip` is 0 and so the history must stay whole.
 pub fn plant_with_row(
     dir: &Path,
     view: &View,
@@ -265,6 +265,7 @@ pub fn plant_with_row(
     skip: i64,
     revise: &dyn Fn(&KeyValue) -> Option<Vec<u8>>,
     row: Option<(&[u8], &[u8])>,
+    left_out: &dyn Fn(&[u8]) -> bool,
 ) -> Result<Contents, RestoreError> {
     let at = |path: &Path| {
         let path = path.to_path_buf();
@@ -277,7 +278,7 @@ pub fn plant_with_row(
     let owner = Owner { cluster_id: seed_member.cluster_id, member_id: seed_member.member_id };
     let revise = |kv: &KeyValue| row.filter(|(key, _)| kv.key == key).map(|it| it.1.to_vec()).or_else(|| revise(kv));
     let added = row.filter(|(key, _)| view.get(key).is_none());
-    let machine = StateMachine::with_state(inherited(view.state(), seed_member, skip, &revise, added)?);
+    let machine = StateMachine::with_state(inherited(view.state(), seed_member, skip, &revise, added, left_out)?);
     let file = dir.join("state.snapshot");
     snapshot::save(&RealDisk, &file, machine.view(), owner).map_err(at(&file))?;
     // Last: without it the directory holds no member.
@@ -292,6 +293,7 @@ fn inherited(
     skip: i64,
     revise: &dyn Fn(&KeyValue) -> Option<Vec<u8>>,
     added: Option<(&[u8], &[u8])>,
+    left_out: &dyn Fn(&[u8]) -> bool,
 ) -> Result<State, RestoreError> {
     let mvcc = &state.mvcc;
     let refused = RestoreError::Skip { skipped: skip, revision: mvcc.revision };
@@ -307,7 +309,8 @@ fn inherited(
         Some(value) => Arc::new(Record { kv: KeyValue { value: value.into(), ..record.kv.clone() }, ..**record }),
         None => record.clone(),
     };
-    let mut records: Vec<_> = mvcc.current.iter().map(|current| revised(&current.0)).chain(past).collect();
+    let kept = mvcc.current.iter().filter(|current| skip == 0 || !left_out(&current.0.kv.key));
+    let mut records: Vec<_> = kept.map(|current| revised(&current.0)).chain(past).collect();
     // A new key needs a revision that the saved state has not used.
     let revision = revision.max(mvcc.revision + i64::from(added.is_some()));
     records.extend(added.map(|(key, value)| {
@@ -439,10 +442,26 @@ mod tests {
         for (key, skip, keys, revision) in [(b"a", 0, 2, 4), (b"c", 0, 3, 5), (b"c", 9, 3, 13)] {
             let dir = tempfile::tempdir().unwrap();
             let row = Some((&key[..], &b"given"[..]));
-            let after = plant_with_row(dir.path(), &state().view(), &seed_member(), skip, &|_| None, row).unwrap();
+            let after =
+                plant_with_row(dir.path(), &state().view(), &seed_member(), skip, &|_| None, row, &|_| false).unwrap();
             assert_eq!((after.keys, after.revision), (keys, revision));
             let (machine, _) = Persistence::open(Env::unreachable(), dir.path(), after.owner).unwrap();
             assert_eq!(machine.view().get(key).unwrap().value, "given");
+        }
+    }
+
+    #[test]
+    fn a_key_is_left_out_unless_the_history_is_kept() {
+        for (skip, keys) in [(9, 1), (0, 2)] {
+            let dir = tempfile::tempdir().unwrap();
+            let view = state().view();
+            let left_out = |key: &[u8]| key == b"b";
+
+            let after = plant_with_row(dir.path(), &view, &seed_member(), skip, &|_| None, None, &left_out).unwrap();
+
+            let (machine, _) = Persistence::open(Env::unreachable(), dir.path(), after.owner).unwrap();
+            assert_eq!(after.keys, keys);
+            assert_eq!(machine.view().get(b"b").is_some(), skip == 0);
         }
     }
 
@@ -452,7 +471,10 @@ mod tests {
         let nodes = BTreeMap::from([(1, MemberInfo::default().at_feature_level(7))]);
         let stored = StoredMembership::new(None, Membership::new(vec![[1].into()], nodes).unwrap());
         old.membership = serde_json::to_vec(&stored).unwrap().into();
-        assert_eq!(feature_level(&inherited(&old, &seed_member(), 0, &|_| None, None).unwrap()).unwrap(), 7);
+        assert_eq!(
+            feature_level(&inherited(&old, &seed_member(), 0, &|_| None, None, &|_| false).unwrap()).unwrap(),
+            7
+        );
     }
 
     #[test]

@@ -150,6 +150,31 @@ fn a_survivor_rejoins_a_restored_cluster_once_that_has_taken_over() {
     m1.ok("kubectl get configmap restored");
 }
 
+/// The original has the same CA, so it would accept the new node.
+#[test]
+fn the_node_of_a_restored_master_stays_away_from_a_survivor() {
+    close_network();
+    let (m1, m2) = (Host::boot("m1", 0, 1), Host::boot("m2", 0, 2));
+    install(&[&m1], "--disable-agent", &[]);
+    let safe = tempfile::tempdir().expect("a directory");
+    let safe = safe.path().display();
+    m1.ok(&format!("kontiki backup key >{safe}/key; kontiki backup save; cp {SERVER_DIR}/backups/*.tar.age {safe}"));
+
+    add_images(&m2, &["busybox"]);
+    m2.ok(&format!(
+        "kontiki install server --restore {safe} --recovery-key {safe}/key --take-over --disable-agent=false"
+    ));
+    steps(&m2, "claim data local; pod db data; up db; inside db 'echo kept | tee /v/note /note'");
+
+    let known = m2.ok("cd /var/lib/kontiki/agent; cat node.json masters.json || true");
+    assert!(known.contains("10.0.0.2:6443") && !known.contains("10.0.0.1:6443"), "{known}");
+    assert_eq!(m1.ok("kubectl get nodes -o name"), "");
+
+    let line = format!("unset KONTIKI_CGROUP_ROOT; {}", join_line(&m2, "10.0.0.2", "server"));
+    assert!(m1.ok(&line).contains(REJOINED));
+    assert_pod_and_volume_are_kept(&m1);
+}
+
 #[test]
 fn a_worker_with_expired_or_revoked_certificates_is_told_to_join_again() {
     close_network();

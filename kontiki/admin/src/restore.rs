@@ -50,6 +50,8 @@ const SHARED_ADDRESSES: [&str; 2] = ["api-vip", "load-balancer-pool"];
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(300);
 /// Where a cluster says which authority its pods are to trust. Only administrators write in that namespace.
 const ROOT_CA_KEY: &[u8] = b"/registry/configmaps/kube-system/kube-root-ca.crt";
+/// The EndpointSlice from which nodes and clients learn the masters' addresses.
+const MASTERS_SLICE_KEY: &[u8] = b"/registry/discovery.k8s.io/endpointslices/default/kubernetes";
 
 /// A file in a new master's directory, from before its data is written until it has its identity. The restore keeps it locked.
 const RESTORING: &str = "restoring";
@@ -260,7 +262,7 @@ impl Saved {
             let row = Some((key.as_bytes(), &origin[..]));
             let revise =
                 |row: &KeyValue| volumes::without_attached(row).or_else(|| cron_jobs::revise(row, *takes_over));
-            let planted = restore::plant_with_row(&data, view, &seed_member, skip, &revise, row)?;
+            let planted = restore::plant_with_row(&data, view, &seed_member, skip, &revise, row, &locates_masters)?;
             kontiki_master::save(dir, &master, &keys.shared, &keys.master_key).map(|()| planted)
         });
         // So that the same command works once the reason is gone. The reason is worth telling, not what could not be removed.
@@ -285,6 +287,12 @@ impl Saved {
         }
         Ok(master)
     }
+}
+
+/// Whether a row says where the saved masters are. They may still run, and would accept the restored cluster's nodes, whose CA
+/// is theirs. The new master writes such rows for itself.
+fn locates_masters(key: &[u8]) -> bool {
+    key.starts_with(records::MASTERS.as_bytes()) || key == MASTERS_SLICE_KEY
 }
 
 fn replicated_master_at(members: &[Member], address: IpAddr) -> Option<&str> {
