@@ -74,7 +74,7 @@ pub use mvcc::{
     revision::{Event, Record},
 };
 pub use proto::{etcdserverpb, mvccpb};
-pub use service::{FSYNC_P99_MICROS, IMPAIRMENTS, LOG_END, SNAPSHOT_UP_TO_DATE, TIE_BREAKERS, VERSION, ZONES};
+pub use service::{FSYNC_P99_MICROS, IMPAIRMENTS, LOG_END, SNAPSHOT_UP_TO_DATE, TIE_BREAKERS, VERSION, VOTERS, ZONES};
 pub use state_machine::{
     Page, View, lease,
     session::{ANSWERS_PER_SESSION_MAX, RequestId},

@@ -80,6 +80,8 @@ pub struct Contents {
     pub hash: u128,
     /// The members at that time.
     pub members: Vec<Member>,
+    /// The voters' IDs: one set, or two during a change. A quorum is a majority of each.
+    pub voter_sets: Vec<BTreeSet<u64>>,
 }
 
 /// Why a state could not be taken out or put in.
@@ -354,12 +356,9 @@ fn feature_level(state: &State) -> Result<u32, RestoreError> {
 }
 
 fn contents(state: &State, owner: Owner) -> Result<Contents, RestoreError> {
-    let members = match &state.membership {
-        bytes if bytes.is_empty() => Vec::new(),
-        bytes => {
-            let stored: StoredMembership = serde_json::from_slice(bytes).map_err(RestoreError::Membership)?;
-            listed(stored.membership())
-        }
+    let stored: StoredMembership = match &state.membership {
+        bytes if bytes.is_empty() => StoredMembership::default(),
+        bytes => serde_json::from_slice(bytes).map_err(RestoreError::Membership)?,
     };
     Ok(Contents {
         owner,
@@ -371,7 +370,8 @@ fn contents(state: &State, owner: Owner) -> Result<Contents, RestoreError> {
         leases: state.leases.granted().len(),
         bytes: state.mvcc.bytes,
         hash: state.mvcc.hash,
-        members,
+        members: listed(stored.membership()),
+        voter_sets: stored.membership().get_joint_config().clone(),
     })
 }
 
@@ -463,6 +463,17 @@ mod tests {
             assert_eq!(after.keys, keys);
             assert_eq!(machine.view().get(b"b").is_some(), skip == 0);
         }
+    }
+
+    #[test]
+    fn a_joint_configuration_has_both_sets_of_voters() {
+        let sets = vec![BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 2, 4])];
+        let nodes: BTreeMap<u64, MemberInfo> = (1..=4).map(|id| (id, MemberInfo::default())).collect();
+        let stored = StoredMembership::new(None, Membership::new(sets.clone(), nodes).unwrap());
+        let mut joint = state().view().state().clone();
+        joint.membership = serde_json::to_vec(&stored).unwrap().into();
+
+        assert_eq!(contents(&joint, OLD).unwrap().voter_sets, sets);
     }
 
     #[test]

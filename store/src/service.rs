@@ -55,6 +55,8 @@ pub const IMPAIRMENTS: &str = "kontiki-impairments";
 pub const ZONES: &str = "kontiki-zones";
 /// The metadata of an answer to Status: the IDs of the members that are tie-breakers, as JSON.
 pub const TIE_BREAKERS: &str = "kontiki-tie-breakers";
+/// The metadata of an answer to Status: the voters' IDs, as a JSON list of one set, or of two during a change.
+pub const VOTERS: &str = "kontiki-voters";
 /// The metadata of a snapshot stream: `true` when it holds every write acknowledged before, `false` when no quorum answered
 /// and it is only what this member has.
 pub const SNAPSHOT_UP_TO_DATE: &str = "kontiki-snapshot-up-to-date";

@@ -157,6 +157,18 @@ impl Access {
         Ok(Position { term: term.parse()?, index: index.parse()? })
     }
 
+    /// The voters' IDs according to one master: one set, or two during a change. It needs no quorum.
+    pub async fn voter_sets(&self, url: &str) -> Result<Vec<BTreeSet<u64>>> {
+        let response = MaintenanceClient::new(self.channel(url)?).status(StatusRequest {}).await?;
+        if let Some(sets) = response.metadata().get(store::VOTERS) {
+            return Ok(serde_json::from_slice(sets.as_bytes())?);
+        }
+
+        // A master of 0.5.0 only lists its members.
+        let members = self.members(url, false).await?;
+        Ok(vec![members.iter().filter(|member| !member.is_learner).map(|member| member.id).collect()])
+    }
+
     /// A client of the key-value service.
     pub fn kv(&self, url: &str) -> Result<KvClient<Channel>> {
         Ok(KvClient::new(self.channel(url)?))

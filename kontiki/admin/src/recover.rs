@@ -87,8 +87,9 @@ struct Survey<'a> {
     /// What can be read of the log, and is of no use without what cannot.
     left_out: Option<LeftOut>,
     others: Vec<Other<'a>>,
-    /// According to the most recent log: this master may have missed a change of the voters.
-    voters: BTreeSet<u64>,
+    /// According to the most recent log: this master may have missed a change of the voters. In the middle of a change there
+    /// are two sets, and a quorum is a majority of each.
+    voter_sets: Vec<BTreeSet<u64>>,
 }
 
 /// Another member, and what it answers.
@@ -114,15 +115,13 @@ impl<'a> Survey<'a> {
         });
         let others = futures_util::future::join_all(asked).await;
 
-        let responding = others.iter().filter(|other| other.log_end.is_some());
-        let urls = Vec::from_iter(responding.filter_map(|other| other.member.client_urls.first()));
-        let voters = match access.newest_members(&urls).await {
-            Some((log_end, members)) if log_end > contents.position => {
-                members.iter().filter(|member| !member.is_learner).map(|member| member.id).collect()
-            }
-            _ => contents.members.iter().filter(|member| !member.learner).map(|member| member.id).collect(),
-        };
-        Ok(Self { master, contents, damage: stopped.damage.as_deref(), left_out: stopped.left_out, others, voters })
+        let further_along = others.iter().filter(|other| other.log_end > Some(contents.position));
+        let newest = further_along.max_by_key(|other| other.log_end);
+        let mut voter_sets = contents.voter_sets.clone();
+        if let Some(url) = newest.and_then(|other| other.member.client_urls.first()) {
+            voter_sets = access.voter_sets(url).await.unwrap_or(voter_sets);
+        }
+        Ok(Self { master, contents, damage: stopped.damage.as_deref(), left_out: stopped.left_out, others, voter_sets })
     }
 
     fn text(&self) -> String {
@@ -138,7 +137,8 @@ impl<'a> Survey<'a> {
             text.push_str(&left_out(self.contents, left));
         }
         for Other { member, log_end, has_quorum } in &self.others {
-            let role = if self.voters.contains(&member.id) { "voter" } else { "learner" };
+            let votes = self.voter_sets.iter().any(|voters| voters.contains(&member.id));
+            let role = if votes { "voter" } else { "learner" };
             let state = match log_end {
                 None => "does not respond".to_owned(),
                 Some(Position { term, index }) => {
@@ -174,15 +174,20 @@ impl<'a> Survey<'a> {
         if let Some(Other { member, .. }) = self.others.iter().find(|other| other.has_quorum) {
             bail!("{} answers with a quorum: start this master, there is nothing to recover", member.name);
         }
-        let voters = self.voters.len();
-        let own = self.damage.is_none() && self.voters.contains(&self.master.member_id);
+
         let responding = self.others.iter().filter(|other| other.log_end.is_some());
-        let answering = responding.filter(|other| self.voters.contains(&other.member.id)).count();
-        let reachable = answering + usize::from(own);
-        ensure!(
-            reachable < voters / 2 + 1,
-            "{reachable} of {voters} voters are reachable, which is a quorum: start this master instead"
-        );
+        let mut reachable: BTreeSet<u64> = responding.map(|other| other.member.id).collect();
+        reachable.extend(self.damage.is_none().then_some(self.master.member_id));
+        let count = |voters: &BTreeSet<u64>| voters.intersection(&reachable).count();
+        if let Some(voters) = self.voter_sets.last() {
+            ensure!(
+                self.voter_sets.iter().any(|voters| count(voters) <= voters.len() / 2),
+                "{} of {} voters are reachable, which is a quorum: start this master instead",
+                count(voters),
+                voters.len()
+            );
+        }
+
         if let Some(Other { member, .. }) = self.further_along().find(|other| !other.member.tie_breaker) {
             bail!("{} has more of the log than this master: stop it, and recover there", member.name);
         }
@@ -231,20 +236,49 @@ mod tests {
             bytes: 0,
             hash: 0,
             members: Vec::new(),
+            voter_sets: Vec::new(),
         }
     }
 
-    #[test]
-    fn the_survivor_with_the_later_term_has_more_however_long_the_logs_are() {
-        let master = Master::sample();
-        let member = |id| Member {
+    fn member(id: u64) -> Member {
+        Member {
             id,
             name: format!("m{id}"),
             peer_urls: vec![],
             client_urls: vec![],
             learner: false,
             tie_breaker: id == 4,
+        }
+    }
+
+    #[test]
+    fn during_a_change_of_voters_a_quorum_is_a_majority_of_both_sets() {
+        let master = Master::sample();
+        let contents = Contents { members: (1..=5).map(member).collect(), ..contents() };
+        let is_refused = |next: &[u64], responding: &[u64]| {
+            let members = contents.members.iter().filter(|member| responding.contains(&member.id));
+            let others = members.map(|member| Other { member, log_end: Some(contents.position), has_quorum: false });
+            let survey = Survey {
+                master: &master,
+                contents: &contents,
+                damage: None,
+                left_out: None,
+                others: others.collect(),
+                voter_sets: vec![[1, 2, 3].into(), next.iter().copied().collect()],
+            };
+            survey.check().is_err()
         };
+
+        // This master is member 2.
+        assert!(!is_refused(&[1, 2, 3, 4, 5], &[4, 5]), "the previous voters have no majority");
+        assert!(!is_refused(&[1, 2, 3, 4, 5], &[1]), "the next voters have no majority");
+        assert!(is_refused(&[1, 2, 3, 4, 5], &[1, 5]));
+        assert!(is_refused(&[1, 2, 5], &[1]), "two of the four are a majority of both");
+    }
+
+    #[test]
+    fn the_survivor_with_the_later_term_has_more_however_long_the_logs_are() {
+        let master = Master::sample();
         let contents = Contents { members: (1..=5).map(member).collect(), ..contents() };
         let cases = [(5, 3, 40, false), (5, 3, 41, true), (5, 4, 30, true), (5, 2, 50, false), (4, 4, 50, true)];
         for (id, term, index, has_more) in cases {
@@ -256,7 +290,7 @@ mod tests {
                 damage: None,
                 left_out: None,
                 others: vec![other],
-                voters: (1..=5).collect(),
+                voter_sets: vec![(1..=5).collect()],
             };
             assert_eq!(survey.check().is_err(), has_more && !member.tie_breaker, "term {term}, index {index}");
             assert_eq!(survey.text().contains("The tie-breaker m4 has more"), member.tie_breaker);

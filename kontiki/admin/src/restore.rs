@@ -96,7 +96,7 @@ fn check_is_file(file: &Path) -> Result<()> {
 
 /// The lines that say what a state holds.
 pub(crate) fn describe(contents: &Contents) -> String {
-    let Contents { owner, position, revision, compacted, keys, past, leases, bytes, hash, members } = contents;
+    let Contents { owner, position, revision, compacted, keys, past, leases, bytes, hash, members, .. } = contents;
     let writer = members.iter().find(|member| member.id == owner.member_id).map_or("a former member", |m| &m.name);
     let mut names: Vec<_> = members.iter().map(|member| member.name.as_str()).collect();
     names.sort_unstable();

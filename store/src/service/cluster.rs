@@ -1,5 +1,7 @@
 //! etcd's Cluster service.
 
+use std::collections::BTreeSet;
+
 use openraft::rt::watch::WatchReceiver as _;
 use proto::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, MemberPromoteRequest,
@@ -15,6 +17,12 @@ impl Service {
     fn members(&self) -> Vec<Member> {
         let metrics = self.store.inner.replica.raft.server_metrics();
         reported_members(metrics.borrow_watched().membership_config.membership())
+    }
+
+    /// The voters, or during joint consensus the previous and the next ones.
+    pub(super) fn voter_sets(&self) -> Vec<BTreeSet<u64>> {
+        let metrics = self.store.inner.replica.raft.server_metrics();
+        metrics.borrow_watched().membership_config.membership().get_joint_config().clone()
     }
 }
 

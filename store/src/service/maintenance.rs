@@ -77,6 +77,7 @@ impl Maintenance for Service {
         let tie_breakers = self.store.members().into_iter().filter(|member| member.tie_breaker);
         let tie_breakers = Vec::from_iter(tie_breakers.map(|member| member.id));
         super::tell(&mut response, super::TIE_BREAKERS, &serde_json::json!(tie_breakers));
+        super::tell(&mut response, super::VOTERS, &serde_json::json!(self.voter_sets()));
         Ok(response)
     }
 
