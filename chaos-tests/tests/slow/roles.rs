@@ -175,6 +175,37 @@ fn the_node_of_a_restored_master_stays_away_from_a_survivor() {
     assert_pod_and_volume_are_kept(&m1);
 }
 
+/// Replaces `m2` with another machine of that name, and then runs the command on the old one.
+fn assert_spares_namesake(command: &str) {
+    close_network();
+    let (m1, m2) = two_masters();
+    let m3 = Host::boot("m3", 0, 3);
+    m3.ok(&format!("unset KONTIKI_CGROUP_ROOT; {} --disable-agent", join_line(&m1, "10.0.0.1", "server")));
+    steps(&m1, r#"eventually eval 'same "$(kontiki store status | grep -c follower)" 2'"#);
+    steps(&m2, &format!("eventually grep 10.0.0.1 {SERVER_DIR}/peers.json"));
+
+    remove_m2(&m1, &m2);
+    m1.ok("kontiki revoke node m2");
+    let new = Host::boot("new", 0, 4);
+    new.ok(&format!("{} --name m2", join_line(&m1, "10.0.0.1", "server")));
+    let uid = || m1.ok("kubectl get node m2 -o 'jsonpath={.metadata.uid}'");
+    let before = uid();
+
+    assert!(m2.ok(command).contains("has left"));
+
+    assert_eq!((uid(), role_of_m2(&m1)), (before, "control-plane".to_owned()));
+}
+
+#[test]
+fn a_replaced_master_that_leaves_spares_the_node_of_its_namesake() {
+    assert_spares_namesake("kontiki leave");
+}
+
+#[test]
+fn a_replaced_master_that_is_purged_spares_the_node_of_its_namesake() {
+    assert_spares_namesake("kontiki uninstall --purge --delete-volumes --delete-keys");
+}
+
 #[test]
 fn a_worker_with_expired_or_revoked_certificates_is_told_to_join_again() {
     close_network();

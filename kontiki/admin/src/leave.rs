@@ -114,6 +114,20 @@ impl Membership {
         self.members.iter().filter(|member| member.id != self.master.member_id)
     }
 
+    /// Whether another master has taken this one's name, and with it the Node.
+    pub async fn is_replaced(&self) -> bool {
+        let is_listed = is_member(&self.master, &self.members);
+        let namesakes = self.others().filter(|member| member.name == self.master.name);
+
+        for url in namesakes.flat_map(|member| &member.client_urls) {
+            // Of two members with one name, a silent one is the predecessor.
+            if !is_listed || self.access.status(url).await.is_ok() {
+                return true;
+            }
+        }
+        false
+    }
+
     /// Marks the directory, and removes its master from the cluster if it is a member. Its process then exits by itself.
     pub async fn end(&self, stop: &CancellationToken) -> Result<()> {
         let Self { dir, master, .. } = self;
@@ -169,6 +183,10 @@ impl Membership {
         let access =
             ApiAccess { servers, authority: Keys::load(&pki)?.cluster_bundle(), identity, token: None, plugin: None };
         let nodes: Api<Node> = Api::all(access.client("kontiki-leave").await?);
+        if self.is_replaced().await {
+            // The request still shows that the others serve.
+            return Ok(nodes.get_opt(&self.master.name).await.map(drop)?);
+        }
 
         let patch = Patch::Merge(json!({ "metadata": { "labels": { LABEL: null } } }));
         match nodes.patch(&self.master.name, &PatchParams::default(), &patch).await {

@@ -15,7 +15,7 @@ mod upgrade;
 pub use args::AgentArgs;
 pub use joining::{check_certificates, masters, own_node};
 pub use run::cluster_ranges;
-pub use run::{KUBELET_PORT, clean_up, is_accepted, run};
+pub use run::{KUBELET_PORT, clean_up, is_accepted, is_revoked, run};
 
 /// A variable that names a file. While that exists, an agent that is ended terminates its pods, as when its machine shuts down.
 pub const SHUTDOWN_FILE: &str = "KONTIKI_SHUTDOWN_FILE";

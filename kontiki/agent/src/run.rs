@@ -112,8 +112,16 @@ async fn serve(args: AgentArgs, restart: &Restart) -> Result<()> {
 
 /// Whether the masters that the node knows accept its certificate.
 pub async fn is_accepted(dir: &Path, node: &Node) -> bool {
-    let standing = async { Certificates::load(dir)?.standing(known_masters::all(dir, node)?).await };
-    matches!(standing.await, Ok(Standing::Accepted))
+    matches!(standing(dir, node).await, Ok(Standing::Accepted))
+}
+
+/// Whether they refuse it, as they do once another machine has joined under its name.
+pub async fn is_revoked(dir: &Path, node: &Node) -> bool {
+    matches!(standing(dir, node).await, Ok(Standing::Revoked(_)))
+}
+
+async fn standing(dir: &Path, node: &Node) -> Result<Standing> {
+    Certificates::load(dir)?.standing(known_masters::all(dir, node)?).await
 }
 
 /// The address ranges of the node's cluster; `None` if no master responds.

@@ -100,7 +100,10 @@ pub(crate) async fn run(args: UninstallArgs, say: &mut dyn FnMut(&str)) -> Resul
     remove_empty_dirs();
     say(&conclusion(is_master, node.is_some(), args.purge));
     if let Some(node) = node.filter(|_| args.purge && !has_left) {
-        say(&format!("Remove its Node from the cluster with `kubectl delete node {}`.", node.name));
+        say(&format!(
+            "Remove its Node from the cluster with `kubectl delete node {}`, unless another machine has taken that name.",
+            node.name
+        ));
     }
     Ok(())
 }
@@ -229,8 +232,12 @@ pub(super) async fn remove_master(manager: &Manager, dir: &Path) -> Result<()> {
 pub(super) async fn leave(dir: &Path, agent: Option<&AgentArgs>) -> Result<bool> {
     let Some(membership) = Membership::read(dir).await? else { return Ok(false) };
     // A tie-breaker cannot delete the Node that its machine may once have been.
-    let agent = agent.filter(|_| !membership.master.tie_breaker);
-    if let Some(node) = agent.map(|agent| Node::load(&agent.dir)).transpose()?.flatten() {
+    // Nor may a machine delete the Node of one that has taken its name.
+    if let Some(agent) = agent.filter(|_| !membership.master.tie_breaker)
+        && let Some(node) = Node::load(&agent.dir)?
+        && !membership.is_replaced().await
+        && !kontiki_agent::is_revoked(&agent.dir, &node).await
+    {
         let connection = Connection::as_admin(dir, &membership.master)?;
         match timeout(REQUEST_TIMEOUT, connection.nodes().delete(&node.name, &DeleteParams::default())).await? {
             Err(kube::Error::Api(status)) if status.code == 404 => {}
