@@ -207,6 +207,24 @@ fn a_replaced_master_that_is_purged_spares_the_node_of_its_namesake() {
 }
 
 #[test]
+fn a_tie_breaker_becomes_a_full_master_as_leave_advises() {
+    close_network();
+    let (m1, m2, m3) = (Host::boot("m1", 0, 1), Host::boot("m2", 0, 2), Host::boot("m3", 0, 3));
+    let without_pods =
+        |flag: &str| format!("unset KONTIKI_CGROUP_ROOT; {} {flag}", join_line(&m1, "10.0.0.1", "server"));
+    install(&[&m1], "--disable-agent", &[]);
+    m2.ok(&without_pods("--disable-agent"));
+    m3.ok(&without_pods("--tie-breaker"));
+    steps(&m1, r#"eventually eval 'same "$(kontiki store status | grep -c learner)" 0'"#);
+
+    assert!(m3.ok("kontiki leave").contains("kontiki install server --tie-breaker=false"));
+    m3.ok(&format!("{} --tie-breaker=false", join_line(&m1, "10.0.0.1", "server")));
+
+    assert!(private_keys(&m3).contains("master.key"));
+    m3.ok("kubectl get node m3");
+}
+
+#[test]
 fn a_worker_with_expired_or_revoked_certificates_is_told_to_join_again() {
     close_network();
     let (m1, w1) = (Host::boot("m1", 0, 1), Host::boot("w1", 0, 11));

@@ -44,8 +44,7 @@ const MASTER_KEY: &str = "master.key";
 pub(crate) async fn run(args: UninstallArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     let _lock = super::lock()?;
     let manager = Manager::of_this_machine()?;
-    let config =
-        lasting_only(Config::read(Path::new(kontiki_host::config_file::PATH))?.map_or_default(|(_, config)| config));
+    let config = installed_config()?;
     let server: ServerArgs = config.args_of(Service::Server)?;
     let agent: AgentArgs = config.args_of(Service::Agent)?;
     let (is_master, node) = (server.dir.join("master.json").exists(), Node::load(&agent.dir)?);
@@ -116,11 +115,30 @@ pub(crate) async fn leave_cluster(dir: &Path, say: &mut dyn FnMut(&str)) -> Resu
 
     if is_installed {
         remove_master(&Manager::of_this_machine()?, dir).await?;
-        say(
-            "`kontiki install agent` makes this machine a worker. With --join and --token, `kontiki install server` makes it a master again.",
-        );
+        say(next_roles(&installed_config()?)?);
     }
     Ok(())
+}
+
+fn installed_config() -> Result<Config> {
+    let file = Config::read(Path::new(kontiki_host::config_file::PATH))?;
+    Ok(lasting_only(file.map_or_default(|(_, config)| config)))
+}
+
+/// The commands for a machine whose master has left. Only a node needs no token, and the file remembers a tie-breaker.
+fn next_roles(config: &Config) -> Result<&'static str> {
+    let server: ServerArgs = config.args_of(Service::Server)?;
+    let agent: AgentArgs = config.args_of(Service::Agent)?;
+
+    Ok(if server.tie_breaker {
+        "With --join and a new --token, `kontiki install agent` makes this machine a worker, `kontiki install server \
+         --tie-breaker=false` a full master, and `kontiki install server --tie-breaker` a tie-breaker again."
+    } else if agent.dir.join(STAMP).exists() {
+        "`kontiki install agent` makes this machine a worker. With --join and --token, `kontiki install server` makes it a master again."
+    } else {
+        "With --join and a new --token, `kontiki install agent` makes this machine a worker, and `kontiki install server` a \
+         master again."
+    })
 }
 
 fn conclusion(is_master: bool, is_node: bool, is_purged: bool) -> String {
@@ -279,5 +297,27 @@ pub(super) fn remove_empty_dirs() {
 fn remove_if_empty(dir: &Path) {
     if let Err(error) = fs::remove_dir(dir) {
         tracing::debug!(%error, dir = %dir.display(), "the directory stays");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_advice_after_leaving_fits_the_machine() {
+        let agent_dir = tempfile::tempdir().unwrap();
+        let advice = |is_tie_breaker: bool| {
+            let mut config = Config::default();
+            config.0.insert("agent-dir".to_owned(), vec![agent_dir.path().display().to_string()]);
+            config.0.insert("tie-breaker".to_owned(), vec![is_tie_breaker.to_string()]);
+            next_roles(&config).unwrap()
+        };
+
+        assert!(advice(true).contains("`kontiki install server --tie-breaker=false`"));
+        assert!(advice(true).starts_with("With --join") && advice(false).starts_with("With --join"));
+
+        fs::write(agent_dir.path().join(STAMP), "").unwrap();
+        assert!(advice(false).starts_with("`kontiki install agent`"), "a node needs no token");
     }
 }
