@@ -87,6 +87,9 @@ pub(crate) async fn run(args: InstallArgs, say: &mut dyn FnMut(&str)) -> Result<
     }
     restored_files.keep();
     drop(installation.upload_hold);
+    if plan.final_text() != plan.text {
+        write(kontiki_host::config_file::PATH, &plan.final_text(), 0o600)?;
+    }
     backups::export_key(&plan).await?;
     output::finish(&plan, &manager, say).await?;
     let Some(server) = &plan.server else { return Ok(()) };

@@ -12,6 +12,8 @@ use crate::install::{args::InstallArgs, tie_breaker};
 
 /// Settings that are needed once. Stored, they would let a removed machine join again, or one that lost its disk found a new cluster.
 const NOT_STORED: [&str; 3] = ["init", "join", "token"];
+/// Addresses that the services read from the file, and remember once they are ready. The next move would make them wrong.
+const UNTIL_READY: [&str; 2] = ["master", "peer"];
 const TOKEN_BYTES_MAX: u64 = 4096;
 const HEADER: &str = "# Settings of `kontiki server` and `kontiki agent`: the keys are their flags.\n\
                       # After a change, repeat `kontiki install server` or `kontiki install agent`.\n";
@@ -102,6 +104,13 @@ impl Plan {
         })
     }
 
+    /// The file to keep once the services are ready.
+    pub(super) fn final_text(&self) -> String {
+        let mut config = self.config.clone();
+        config.0.retain(|key, _| !UNTIL_READY.contains(&key.as_str()));
+        config.to_text(&self.text)
+    }
+
     /// The master that is being installed, unless it is a tie-breaker.
     pub(super) fn full_master(&self) -> Option<&ServerArgs> {
         self.server.as_ref().filter(|args| !args.tie_breaker)
@@ -188,6 +197,15 @@ mod tests {
         let (server, agent) = (plan.server.unwrap(), plan.agent.unwrap());
         assert_eq!((server.token.as_deref(), agent.token, agent.max_pods), (Some("secret"), None, 7));
         assert_eq!(agent.server_dir, Some(server.dir));
+    }
+
+    #[test]
+    fn new_addresses_are_in_the_file_only_until_the_services_are_ready() {
+        let given = [("peer", "m2=10.1.0.2"), ("master", "10.1.0.2")];
+        let plan = plan(Service::Server, &given, &[("name", "m1")]).unwrap();
+
+        assert!(plan.text.contains("peer: ") && plan.text.contains("master: "));
+        assert_eq!(plan.final_text(), "name: \"m1\"\nserver-dir: \"/var/lib/kontiki/server\"\n");
     }
 
     /// A default belongs to the flag itself, where `kontiki up --machines` gets it too.
