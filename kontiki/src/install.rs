@@ -73,6 +73,7 @@ pub(crate) async fn run(args: InstallArgs, say: &mut dyn FnMut(&str)) -> Result<
         plan: &plan,
         manager: &manager,
         started: Vec::new(),
+        stopped: None,
         upload_hold: None,
     };
     let installed = tokio::select! {
@@ -155,6 +156,8 @@ struct Installation<'a> {
     previous_proxies: Proxies,
     /// The services that it started, each with its former stamp if it was installed before.
     started: Vec<(Service, Option<String>)>,
+    /// The service that it has begun to stop, and that has to run again if the installation ends now.
+    stopped: Option<Service>,
     /// A restore that is undone must leave no backup of its own at `--backup-to`.
     upload_hold: Option<fs::File>,
 }
@@ -169,7 +172,9 @@ impl Installation<'_> {
             self.node(args, say).await?;
         }
         if let Some(args) = plan.disabled_agent.as_ref().filter(|args| args.dir.join(STAMP).exists()) {
+            self.stop(Service::Agent).await?;
             uninstall::remove_node(self.manager, args).await?;
+            self.stopped = None;
             say("Removed this master's agent and its pods; `kubectl delete node` removes its Node");
         }
         if replaces_nodes {
@@ -207,20 +212,14 @@ impl Installation<'_> {
     }
 
     /// Uses the token for a master that has lost its place in the cluster, or its data.
-    async fn rejoin_if_needed(&self, args: &ServerArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
+    async fn rejoin_if_needed(&mut self, args: &ServerArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
         let master = Master::load(&args.dir)?.context("the master's identity is gone")?;
         if !kontiki_master::must_rejoin(args, &master).await? {
             return Ok(());
         }
 
-        let was_running = self.manager.state(Service::Server)?.is_running();
-        self.manager.stop(Service::Server).await?;
-        if let Err(error) = kontiki_master::rejoin_with_token(args).await {
-            if was_running {
-                self.manager.restart(Service::Server).await?;
-            }
-            return Err(error);
-        }
+        self.stop(Service::Server).await?;
+        kontiki_master::rejoin_with_token(args).await?;
         say(&format!("Master {} has rejoined as a new member; its former data is set aside", master.name));
         Ok(())
     }
@@ -290,18 +289,35 @@ impl Installation<'_> {
         self.started.push((service, former.or(is_running.then(String::new))));
         // Until the restart is done, the running process matches no stamp.
         files::write_durably(&dir.join(STAMP), b"", 0o600)?;
-        self.manager.install(service)?;
-        self.manager.restart(service).await?;
+        self.stopped = Some(service);
+        self.resume(service).await?;
+        self.stopped = None;
         files::write_durably(&dir.join(STAMP), stamp.as_bytes(), 0o600)?;
         Ok("is")
+    }
+
+    /// Stops a service in such a way that undoing the installation starts it again.
+    async fn stop(&mut self, service: Service) -> Result<()> {
+        self.stopped = self.manager.state(service)?.is_running().then_some(service);
+        self.manager.stop(service).await
+    }
+
+    /// Starts a new process of a service, which may be stopped or removed in part.
+    async fn resume(&self, service: Service) -> Result<()> {
+        self.manager.install(service)?;
+        self.manager.restart(service).await
     }
 
     /// Returns the machine to its former state, and says what that is.
     async fn undo(&self, has_exited: bool) -> Result<String> {
         let plan = self.plan;
-        let started_new_node = self.is_new_node && self.started.iter().any(|(service, _)| *service == Service::Agent);
+        let has_started = |service: Service| self.started.iter().any(|(started, _)| *started == service);
+        let started_new_node = self.is_new_node && has_started(Service::Agent);
         // A member of a cluster may only be waiting for the other masters.
         if !has_exited && !self.is_new_master && !started_new_node && !self.started.is_empty() {
+            if let Some(service) = self.stopped {
+                self.resume(service).await?;
+            }
             return Ok("The services stay installed and keep trying.".to_owned());
         }
         match &plan.former_text {
@@ -310,6 +326,11 @@ impl Installation<'_> {
         }
         self.previous_proxies.store()?;
         let mut outcome = "Nothing was installed or changed.".to_owned();
+        if let Some(service) = self.stopped.filter(|service| !has_started(*service)) {
+            self.resume(service).await?;
+            outcome = format!("Nothing was installed. kontiki-{} was stopped, and is started again.", service.name());
+        }
+
         let mut has_left = false;
         for (service, former) in self.started.iter().rev() {
             match (service, former, &plan.server, &plan.agent) {

@@ -128,19 +128,28 @@ fn a_survivor_rejoins_after_a_recovery() {
     assert_pod_and_volume_are_kept(&m1);
 }
 
-/// Nothing tells the survivor, which runs on, that it has a successor at an address that it does not know.
-#[test]
-fn a_survivor_rejoins_a_restored_cluster_once_that_has_taken_over() {
-    close_network();
+/// A cluster of one master with these flags, and a restored copy at another address. Neither runs pods.
+fn original_and_copy(flags: &str) -> (Host, Host) {
     let (m1, m2) = (Host::boot("m1", 0, 1), Host::boot("m2", 0, 2));
-    let without_pods = |line: &str| format!("unset KONTIKI_CGROUP_ROOT; {line} --disable-agent");
-    m1.ok(&without_pods("kontiki install server --init"));
+    m1.ok(&without_pods(&format!("kontiki install server --init {flags}")));
     let safe = tempfile::tempdir().expect("a directory");
     let safe = safe.path().display();
     m1.ok(&format!("kontiki snapshot save {safe}/snapshot; cp -a {SERVER_DIR}/{{master.*,pki}} {safe}"));
 
     m2.ok(&format!("kontiki snapshot restore {safe}/snapshot --keys-from {safe} --name m2"));
     m2.ok(&without_pods("kontiki install server"));
+    (m1, m2)
+}
+
+fn without_pods(line: &str) -> String {
+    format!("unset KONTIKI_CGROUP_ROOT; {line} --disable-agent")
+}
+
+/// Nothing tells the survivor, which runs on, that it has a successor at an address that it does not know.
+#[test]
+fn a_survivor_rejoins_a_restored_cluster_once_that_has_taken_over() {
+    close_network();
+    let (m1, m2) = original_and_copy("");
     let line = without_pods(&join_line(&m2, "10.0.0.2", "server"));
     advises(&m1, &line, "kontiki backup take-over");
     m1.ok("kubectl create configmap original");
@@ -210,11 +219,9 @@ fn a_replaced_master_that_is_purged_spares_the_node_of_its_namesake() {
 fn a_tie_breaker_becomes_a_full_master_as_leave_advises() {
     close_network();
     let (m1, m2, m3) = (Host::boot("m1", 0, 1), Host::boot("m2", 0, 2), Host::boot("m3", 0, 3));
-    let without_pods =
-        |flag: &str| format!("unset KONTIKI_CGROUP_ROOT; {} {flag}", join_line(&m1, "10.0.0.1", "server"));
     install(&[&m1], "--disable-agent", &[]);
-    m2.ok(&without_pods("--disable-agent"));
-    m3.ok(&without_pods("--tie-breaker"));
+    m2.ok(&without_pods(&join_line(&m1, "10.0.0.1", "server")));
+    m3.ok(&format!("unset KONTIKI_CGROUP_ROOT; {} --tie-breaker", join_line(&m1, "10.0.0.1", "server")));
     steps(&m1, r#"eventually eval 'same "$(kontiki store status | grep -c learner)" 0'"#);
 
     assert!(m3.ok("kontiki leave").contains("kontiki install server --tie-breaker=false"));
@@ -222,6 +229,31 @@ fn a_tie_breaker_becomes_a_full_master_as_leave_advises() {
 
     assert!(private_keys(&m3).contains("master.key"));
     m3.ok("kubectl get node m3");
+}
+
+/// The signal arrives while the master stops, which its shutdown delay makes last.
+#[test]
+fn an_interrupted_rejoin_starts_the_master_again() {
+    close_network();
+    let (m1, m2) = original_and_copy("--shutdown-delay-duration 15s");
+    m2.ok("kontiki backup take-over");
+    let line = join_line(&m2, "10.0.0.2", "server");
+    let former = m1.pid("server");
+
+    let said = steps(
+        &m1,
+        &format!(
+            "unset KONTIKI_CGROUP_ROOT
+             {line} 2>&1 &
+             eventually refused 'shutdown failed' kubectl get --raw /readyz
+             kill -INT $!
+             wait $! || true"
+        ),
+    );
+
+    assert!(said.contains("interrupted") && said.contains("is started again"), "{said}");
+    assert_ne!(m1.pid("server"), former);
+    steps(&m1, "eventually kubectl get --raw /readyz");
 }
 
 #[test]
