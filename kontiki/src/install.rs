@@ -28,6 +28,7 @@ mod apparmor;
 pub(crate) mod args;
 mod backups;
 mod checks;
+mod join_history;
 mod output;
 mod plan;
 mod proxies;
@@ -203,6 +204,7 @@ impl Installation<'_> {
         } else {
             self.rejoin_if_needed(args, say).await?;
         }
+        join_history::record(args)?;
         let master = Master::load(&args.dir)?.context("the master's identity is gone")?;
         let verb = self.start(Service::Server, &args.dir, &[], say).await?;
         readiness::master(self.manager, args, &master, say).await?;
@@ -214,7 +216,7 @@ impl Installation<'_> {
     /// Uses the token for a master that has lost its place in the cluster, or its data.
     async fn rejoin_if_needed(&mut self, args: &ServerArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
         let master = Master::load(&args.dir)?.context("the master's identity is gone")?;
-        if !kontiki_master::must_rejoin(args, &master).await? {
+        if !join_history::must_rejoin(args, &master, say).await? {
             return Ok(());
         }
 

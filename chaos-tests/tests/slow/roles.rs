@@ -155,7 +155,12 @@ fn a_survivor_rejoins_a_restored_cluster_once_that_has_taken_over() {
     m1.ok("kubectl create configmap original");
 
     m2.ok("kontiki backup take-over; kubectl create configmap restored");
+    advises(&m1, &line.replace("10.0.0.2", "10.0.0.9"), "check the address");
+    advises(&m1, &line.replace("10.0.0.2", "10.0.0.1"), "a new token");
+    advises(&m1, &line.replace(" --disable-agent", "x --disable-agent"), "a new token");
+
     assert!(m1.ok(&line).contains(REJOINED));
+    assert!(m1.ok(&line).contains("Master m1 is unchanged"), "its token is used up");
     m1.ok("kubectl get configmap restored");
 }
 

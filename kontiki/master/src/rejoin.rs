@@ -305,14 +305,15 @@ pub(crate) async fn rejoin(args: &ServerArgs, master: &Master, loss: Loss) -> Re
 
 /// Whether this master needs its `--token`: it has found its place or its data lost, or the cluster at `--join` does not list it.
 ///
-/// It may never notice the latter by itself, as when that cluster was restored at another address.
+/// It may never notice the latter by itself, as when that cluster was restored at another address. The error is
+/// [`preview::NoRoster`] if that cluster does not tell.
 pub async fn must_rejoin(args: &ServerArgs, master: &Master) -> Result<bool> {
     let (Some(url), Some(token)) = (&args.join, &args.token) else { return Ok(false) };
     match Rejoining::load(&args.dir)? {
         // Its next start finishes that.
         Some(Rejoining { admission: Some(_), .. }) => Ok(false),
         Some(begun) if begun.former == master.member_id => Ok(true),
-        _ => match preview::roster(url, &token::from_flag(token)?).await {
+        _ => match preview::roster(url, &token::from_flag(token)?).await? {
             Some(roster) => has_lost_place(master, &roster),
             None => Ok(false),
         },

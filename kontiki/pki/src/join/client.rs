@@ -136,22 +136,22 @@ pub async fn locate(url: &str, token: &Token) -> Result<SocketAddr> {
 /// Fails if the node of a new master could not have this name. Whatever else is wrong is left to the join itself.
 pub async fn check_node_name(url: &str, token: &Token, name: &str) -> Result<()> {
     let request = NameRequest { token: token.to_string(), name: name.to_owned() };
-    match post_once::<Option<String>>(url, NAME_PATH, token, &request).await.flatten() {
+    match post_once::<Option<String>>(url, NAME_PATH, token, &request).await.ok().flatten() {
         Some(reason) => Err(Refused { url: url.to_owned(), reason }.into()),
         None => Ok(()),
     }
 }
 
-/// One attempt of [`post`]; `None` if it fails or is refused.
+/// One attempt of [`post`].
 pub(super) async fn post_once<T: DeserializeOwned>(
     url: &str,
     path: &str,
     token: &Token,
     request: &impl Serialize,
-) -> Option<T> {
-    match attempt(url, path, token, request).await {
-        Ok(Answer::Admitted(response)) => Some(response),
-        Ok(Answer::Refused(_)) | Err(_) => None,
+) -> Result<T> {
+    match attempt(url, path, token, request).await? {
+        Answer::Admitted(response) => Ok(response),
+        Answer::Refused(reason) => Err(Refused { url: url.to_owned(), reason }.into()),
     }
 }
 

@@ -52,10 +52,16 @@ pub struct Roster {
     pub members: Vec<u64>,
 }
 
-/// The roster of the cluster at `url`; `None` if it does not tell it at the first request, or refuses the token.
-pub async fn roster(url: &str, token: &Token) -> Option<Roster> {
+/// The cluster at `--join` does not respond, or refuses the token.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot check that this master belongs to the cluster at --join: {0:#}")]
+pub struct NoRoster(anyhow::Error);
+
+/// The roster of the cluster at `url`, after one request. `None` from a master of 0.5.0.
+pub async fn roster(url: &str, token: &Token) -> Result<Option<Roster>, NoRoster> {
     let request = Request { token: token.to_string(), role: Role::Master };
-    client::post_once::<Preview>(url, PATH, token, &request).await?.roster
+    let preview: Preview = client::post_once(url, PATH, token, &request).await.map_err(NoRoster)?;
+    Ok(preview.roster)
 }
 
 /// Fails if the cluster's ranges overlap this machine's networks, if the master has this machine's `address` too, or if this machine
