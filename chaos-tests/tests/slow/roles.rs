@@ -227,7 +227,7 @@ fn a_tie_breaker_becomes_a_full_master_as_leave_advises() {
     install(&[&m1], "--disable-agent", &[]);
     m2.ok(&without_pods(&join_line(&m1, "10.0.0.1", "server")));
     m3.ok(&format!("unset KONTIKI_CGROUP_ROOT; {} --tie-breaker", join_line(&m1, "10.0.0.1", "server")));
-    steps(&m1, r#"eventually eval 'same "$(kontiki store status | grep -c learner)" 0'"#);
+    steps(&m1, "eventually eval '! kontiki store status | grep learner'");
 
     assert!(m3.ok("kontiki leave").contains("kontiki install server --tie-breaker=false"));
     m3.ok(&format!("{} --tie-breaker=false", join_line(&m1, "10.0.0.1", "server")));
