@@ -128,26 +128,137 @@ fn a_survivor_rejoins_after_a_recovery() {
     assert_pod_and_volume_are_kept(&m1);
 }
 
-/// Nothing tells the survivor, which runs on, that it has a successor at an address that it does not know.
-#[test]
-fn a_survivor_rejoins_a_restored_cluster_once_that_has_taken_over() {
-    close_network();
+/// A cluster of one master with these flags, and a restored copy at another address. Neither runs pods.
+fn original_and_copy(flags: &str) -> (Host, Host) {
     let (m1, m2) = (Host::boot("m1", 0, 1), Host::boot("m2", 0, 2));
-    let without_pods = |line: &str| format!("unset KONTIKI_CGROUP_ROOT; {line} --disable-agent");
-    m1.ok(&without_pods("kontiki install server --init"));
+    m1.ok(&without_pods(&format!("kontiki install server --init {flags}")));
     let safe = tempfile::tempdir().expect("a directory");
     let safe = safe.path().display();
     m1.ok(&format!("kontiki snapshot save {safe}/snapshot; cp -a {SERVER_DIR}/{{master.*,pki}} {safe}"));
 
     m2.ok(&format!("kontiki snapshot restore {safe}/snapshot --keys-from {safe} --name m2"));
     m2.ok(&without_pods("kontiki install server"));
+    (m1, m2)
+}
+
+fn without_pods(line: &str) -> String {
+    format!("unset KONTIKI_CGROUP_ROOT; {line} --disable-agent")
+}
+
+/// Nothing tells the survivor, which runs on, that it has a successor at an address that it does not know.
+#[test]
+fn a_survivor_rejoins_a_restored_cluster_once_that_has_taken_over() {
+    close_network();
+    let (m1, m2) = original_and_copy("");
     let line = without_pods(&join_line(&m2, "10.0.0.2", "server"));
     advises(&m1, &line, "kontiki backup take-over");
     m1.ok("kubectl create configmap original");
 
     m2.ok("kontiki backup take-over; kubectl create configmap restored");
+    advises(&m1, &line.replace("10.0.0.2", "10.0.0.9"), "check the address");
+    advises(&m1, &line.replace("10.0.0.2", "10.0.0.1"), "a new token");
+    advises(&m1, &line.replace(" --disable-agent", "x --disable-agent"), "a new token");
+
     assert!(m1.ok(&line).contains(REJOINED));
+    assert!(m1.ok(&line).contains("Master m1 is unchanged"), "its token is used up");
     m1.ok("kubectl get configmap restored");
+}
+
+/// The original has the same CA, so it would accept the new node.
+#[test]
+fn the_node_of_a_restored_master_stays_away_from_a_survivor() {
+    close_network();
+    let (m1, m2) = (Host::boot("m1", 0, 1), Host::boot("m2", 0, 2));
+    install(&[&m1], "--disable-agent", &[]);
+    let safe = tempfile::tempdir().expect("a directory");
+    let safe = safe.path().display();
+    m1.ok(&format!("kontiki backup key >{safe}/key; kontiki backup save; cp {SERVER_DIR}/backups/*.tar.age {safe}"));
+
+    add_images(&m2, &["busybox"]);
+    m2.ok(&format!(
+        "kontiki install server --restore {safe} --recovery-key {safe}/key --take-over --disable-agent=false"
+    ));
+    steps(&m2, "claim data local; pod db data; up db; inside db 'echo kept | tee /v/note /note'");
+
+    let known = m2.ok("cd /var/lib/kontiki/agent; cat node.json masters.json || true");
+    assert!(known.contains("10.0.0.2:6443") && !known.contains("10.0.0.1:6443"), "{known}");
+    assert_eq!(m1.ok("kubectl get nodes -o name"), "");
+
+    let line = format!("unset KONTIKI_CGROUP_ROOT; {}", join_line(&m2, "10.0.0.2", "server"));
+    assert!(m1.ok(&line).contains(REJOINED));
+    assert_pod_and_volume_are_kept(&m1);
+}
+
+/// Replaces `m2` with another machine of that name, and then runs the command on the old one.
+fn assert_spares_namesake(command: &str) {
+    close_network();
+    let (m1, m2) = two_masters();
+    let m3 = Host::boot("m3", 0, 3);
+    m3.ok(&format!("unset KONTIKI_CGROUP_ROOT; {} --disable-agent", join_line(&m1, "10.0.0.1", "server")));
+    steps(&m1, r#"eventually eval 'same "$(kontiki store status | grep -c follower)" 2'"#);
+    steps(&m2, &format!("eventually grep 10.0.0.1 {SERVER_DIR}/peers.json"));
+
+    remove_m2(&m1, &m2);
+    m1.ok("kontiki revoke node m2");
+    let new = Host::boot("new", 0, 4);
+    new.ok(&format!("{} --name m2", join_line(&m1, "10.0.0.1", "server")));
+    let uid = || m1.ok("kubectl get node m2 -o 'jsonpath={.metadata.uid}'");
+    let before = uid();
+
+    assert!(m2.ok(command).contains("has left"));
+
+    assert_eq!((uid(), role_of_m2(&m1)), (before, "control-plane".to_owned()));
+}
+
+#[test]
+fn a_replaced_master_that_leaves_spares_the_node_of_its_namesake() {
+    assert_spares_namesake("kontiki leave");
+}
+
+#[test]
+fn a_replaced_master_that_is_purged_spares_the_node_of_its_namesake() {
+    assert_spares_namesake("kontiki uninstall --purge --delete-volumes --delete-keys");
+}
+
+#[test]
+fn a_tie_breaker_becomes_a_full_master_as_leave_advises() {
+    close_network();
+    let (m1, m2, m3) = (Host::boot("m1", 0, 1), Host::boot("m2", 0, 2), Host::boot("m3", 0, 3));
+    install(&[&m1], "--disable-agent", &[]);
+    m2.ok(&without_pods(&join_line(&m1, "10.0.0.1", "server")));
+    m3.ok(&format!("unset KONTIKI_CGROUP_ROOT; {} --tie-breaker", join_line(&m1, "10.0.0.1", "server")));
+    steps(&m1, "eventually eval '! kontiki store status | grep learner'");
+
+    assert!(m3.ok("kontiki leave").contains("kontiki install server --tie-breaker=false"));
+    m3.ok(&format!("{} --tie-breaker=false", join_line(&m1, "10.0.0.1", "server")));
+
+    assert!(private_keys(&m3).contains("master.key"));
+    m3.ok("kubectl get node m3");
+}
+
+/// The signal arrives while the master stops, which its shutdown delay makes last.
+#[test]
+fn an_interrupted_rejoin_starts_the_master_again() {
+    close_network();
+    let (m1, m2) = original_and_copy("--shutdown-delay-duration 15s");
+    m2.ok("kontiki backup take-over");
+    let line = join_line(&m2, "10.0.0.2", "server");
+    let former = m1.pid("server");
+
+    let said = steps(
+        &m1,
+        &format!(
+            "unset KONTIKI_CGROUP_ROOT
+             {line} 2>&1 &
+             eventually refused 'shutdown failed' kubectl get --raw /readyz
+             kill -INT $!
+             wait $! || true"
+        ),
+    );
+
+    assert!(said.contains("interrupted") && said.contains("is started again"), "{said}");
+    assert_ne!(m1.pid("server"), former);
+    steps(&m1, "eventually kubectl get --raw /readyz");
 }
 
 #[test]
