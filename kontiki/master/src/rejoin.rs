@@ -59,7 +59,8 @@ const PAUSE: BackOff = BackOff::millis(1000, 10_000);
 /// How often a master that waits says so.
 const SAY_EVERY: Duration = Duration::from_secs(60);
 const WITH_TOKEN: &str = "get a token from `kontiki token create --role master` on another master, and run \
-    `kontiki install server --join URL --token TOKEN` here, or give those flags to `kontiki server`";
+    `kontiki install server --join URL --token TOKEN` here, or give those flags to `kontiki server`. \
+    A tie-breaker's token has `--role tie-breaker`";
 
 /// What a master lost.
 #[derive(Debug)]
@@ -274,7 +275,8 @@ async fn token_through(dir: &Path, master: &Master, url: &str) -> Result<Token> 
         (access, keys.for_masters().cluster.cert.clone())
     };
 
-    let (token, put) = Token::pinning(&authority, Role::Master, 1, 1)?;
+    let role = if master.tie_breaker { Role::TieBreaker } else { Role::Master };
+    let (token, put) = Token::pinning(&authority, role, 1, 1)?;
     let stored = access.kv(url)?.txn(records::txn(Vec::new(), vec![put])).await;
     stored.with_context(|| format!("the master does not respond at {url}: is it running?"))?;
     Ok(token)
