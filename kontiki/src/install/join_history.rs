@@ -78,6 +78,15 @@ mod tests {
         args
     }
 
+    #[test]
+    fn format_37_is_recognised() {
+        let fixture = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../testing/fixtures/format-37");
+        let mut args = new_flags(&fixture);
+        args.join = Some("https://10.0.0.1:6443".to_owned());
+        args.token = Some("kontiki1.hash.id.secret".to_owned());
+        assert_eq!(line(&args).unwrap(), Some(read(&args)));
+    }
+
     #[tokio::test]
     async fn only_repeated_flags_may_fail_to_reach_the_cluster() {
         let dir = tempfile::tempdir().unwrap();
