@@ -153,6 +153,8 @@ struct Master {
     was_cut: bool,
     /// The last TCP handshake of a probe succeeded. The kernel completes it however busy the master is.
     is_reachable: bool,
+    /// Its responses or heartbeats have lately taken long.
+    is_late: bool,
     /// From its last response.
     observed: Option<ObservedAddress>,
     etag: Option<HeaderValue>,
@@ -313,6 +315,7 @@ impl Masters {
             let mut heartbeats = None;
             let health = reply.map(|reply| {
                 timeouts.record(reply.response_time, is_first);
+                self.record_pace(address, &timeouts);
                 self.record_observed(address, reply.observed);
                 self.record_etag(address, reply.etag);
                 (connection, heartbeats) = (Some(reply.connection), reply.heartbeats);
@@ -434,6 +437,12 @@ impl Masters {
         again_at_once
     }
 
+    fn record_pace(&self, address: SocketAddr, timeouts: &Timeouts) {
+        if let Some(master) = self.shared.table.lock().masters.get_mut(&address) {
+            master.is_late = !timeouts.is_near();
+        }
+    }
+
     fn bump(&self) {
         self.shared.changed.send_modify(|count| *count = count.wrapping_add(1));
     }
@@ -473,6 +482,10 @@ impl Table {
             if found.iter().any(|address| !table.external.contains(address)) {
                 found.retain(|address| !table.external.contains(address));
             }
+            // Nodes stay spread, since all of them would move at once.
+            if table.spread.is_none() && found.iter().any(|address| !table.masters[address].is_late) {
+                found.retain(|address| !table.masters[address].is_late);
+            }
             found
         };
         for wanted in [Health::Ready, Health::Unready, Health::Leaderless] {
@@ -503,6 +516,7 @@ impl Master {
             unlisted_since: None,
             was_cut: false,
             is_reachable: false,
+            is_late: false,
             observed: None,
             etag: None,
             life: CancellationToken::new(),
@@ -580,6 +594,21 @@ mod tests {
             cuts += usize::from(life.is_cancelled());
         }
         assert_eq!((master.health, cuts), expect, "after {outcomes}");
+    }
+
+    #[tokio::test]
+    async fn new_requests_leave_a_late_master_only_for_a_prompt_one() {
+        let [first, second] = [1, 2].map(|host: u8| SocketAddr::from(([10, 0, 0, host], 6443)));
+        let ready = |address| (address, Master { health: Health::Ready, ..Master::new() });
+        let mut table =
+            Table { masters: [first, second].map(ready).into(), preferred: Some(first), ..Table::default() };
+
+        for (late, expected) in [(vec![first, second], first), (vec![first], second), (vec![], second)] {
+            for (address, master) in &mut table.masters {
+                master.is_late = late.contains(address);
+            }
+            assert_eq!(table.choose().unwrap().address, expected, "{late:?}");
+        }
     }
 
     #[tokio::test]

@@ -121,6 +121,7 @@ impl Masters {
             due += Duration::from_millis(pauses.iter().copied().map(u64::from).sum());
             self.record(address, Some(Health::Ready));
             timeouts.record(due.elapsed().min(timeouts.request()), false);
+            self.record_pace(address, timeouts);
         }
     }
 }
