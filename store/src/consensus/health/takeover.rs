@@ -23,8 +23,6 @@ const TICK: Duration = Duration::from_millis(200);
 const WAITING_TICK: Duration = Duration::from_millis(50);
 /// The next in order waits this long for the one before.
 const HEAD_START: Duration = Duration::from_millis(300);
-/// How long a follower with too short a log waits for entries, or for another follower to stand.
-const OUTLOGGED_WAIT: Duration = Duration::from_millis(600);
 /// A bad link may yet turn out to be a bad follower, for which the leader need not change.
 const LINK_WAIT: Duration = Duration::from_millis(1200);
 /// How long a new leader is kept although writes have stopped, or although it is impaired. Each further leader that does no
@@ -75,13 +73,23 @@ impl Replica {
     async fn is_outlogged(&self, leader: u64) -> bool {
         let voters: Vec<u64> = self.raft.voter_ids().collect();
         let others = voters.iter().filter(|id| ![leader, self.id()].contains(id));
-        let probes = join_all(others.map(|id| self.probe(*id, WAITING_TICK))).await;
+        let limit = |id| WAITING_TICK + self.health.with_link(id, |link| link.distance()) * 2;
+        let probes = join_all(others.map(|id| self.probe(*id, limit(*id)))).await;
 
         let own = self.health_report().last_index;
         let longer = probes.iter().flatten().filter(|probed| probed.report.last_index > own).count();
         let supporters = voters.len().saturating_sub(longer + 1);
         longer > 0 && supporters <= voters.len() / 2
     }
+}
+
+/// Each successor has two turns to stand, and all first turns come before the second ones.
+#[derive(PartialEq)]
+enum Turn {
+    /// It stands if its log can win.
+    First,
+    /// It stands in any case.
+    Second,
 }
 
 /// The time in which one member has led, as this one has seen it.
@@ -108,8 +116,8 @@ impl Tenure {
         doublings.is_none_or(|doublings| self.began.elapsed() >= first * (1 << doublings.min(DOUBLINGS_MAX)))
     }
 
-    /// For how long it has been this member's turn to stand, if it is.
-    fn overdue(&mut self, replica: &Replica) -> Option<Duration> {
+    /// `None` unless this member should stand now.
+    fn turn(&mut self, replica: &Replica) -> Option<Turn> {
         let health = &replica.health;
         let leader = self.vote.leader_id.voted_for;
         let is_stalled = replica.has_stalled_quorum(self.vote.leader_id.term);
@@ -133,13 +141,16 @@ impl Tenure {
             return None;
         }
         let may_lead = |id: &u64| *id != leader && health.is_fit(*id) && !replica.is_tie_breaker(*id);
-        let mut successors = (0..).zip(replica.voters_by_handicap().into_iter().filter(may_lead));
-        let (rank, _) = successors.find(|(_, id)| *id == replica.id())?;
+        let successors = Vec::from_iter(replica.voters_by_handicap().into_iter().filter(may_lead));
+        let rank = successors.iter().position(|id| *id == replica.id())?;
+        if replica.election.is_retired() || replica.lags_on_its_disk() {
+            return None;
+        }
 
         let wait = if is_only_link { LINK_WAIT } else { Duration::ZERO };
-        let is_able = !replica.election.is_retired() && !replica.lags_on_its_disk();
-        let turn = wait + HEAD_START.max(replica.timing().election_max) * rank;
-        due.elapsed().checked_sub(turn).filter(|_| is_able)
+        let step = HEAD_START.max(replica.timing().election_max);
+        let has_come = |place: usize| due.elapsed() >= wait + step * u32::try_from(place).unwrap_or(0);
+        if has_come(rank + successors.len()) { Some(Turn::Second) } else { has_come(rank).then_some(Turn::First) }
     }
 }
 
@@ -167,8 +178,8 @@ pub(crate) async fn run(replica: Weak<Replica>) {
         rest = if waited > WAITING_TICK || tenure.due.is_some() { WAITING_TICK } else { TICK };
         let has_stopped = !waited.is_zero() && stall.has_stopped(replica.explained_wait(leader));
         replica.health.note_wait(waited, has_stopped.then_some(vote));
-        let Some(overdue) = tenure.overdue(&replica) else { continue };
-        if overdue < OUTLOGGED_WAIT && replica.is_outlogged(leader).await {
+        let Some(turn) = tenure.turn(&replica) else { continue };
+        if turn == Turn::First && replica.is_outlogged(leader).await {
             continue;
         }
 
