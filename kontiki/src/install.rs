@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use kontiki_access::leaving;
 use kontiki_admin::volume::lost_site;
 use kontiki_agent::AgentArgs;
-use kontiki_config::Service;
+use kontiki_config::{Config, Service};
 use kontiki_host::{
     files::{self, PathContext as _},
     shutdown,
@@ -201,10 +201,10 @@ impl Installation<'_> {
             }
             // If this installation is undone, a backup of its cluster would make later restores ambiguous.
             self.upload_hold = Some(kontiki_master::hold_uploads(&args.dir)?);
+            join_history::record(args)?;
         } else {
             self.rejoin_if_needed(args, say).await?;
         }
-        join_history::record(args)?;
         let master = Master::load(&args.dir)?.context("the master's identity is gone")?;
         let verb = self.start(Service::Server, &args.dir, &[], say).await?;
         readiness::master(self.manager, args, &master, say).await?;
@@ -222,6 +222,7 @@ impl Installation<'_> {
 
         self.stop(Service::Server).await?;
         kontiki_master::rejoin_with_token(args).await?;
+        join_history::record(args)?;
         say(&format!("Master {} has rejoined as a new member; its former data is set aside", master.name));
         Ok(())
     }
@@ -267,8 +268,7 @@ impl Installation<'_> {
             self.proxies.store()?;
             say(&format!("Stored this shell's proxy variables for the services in {}", proxies::PATH));
         }
-        let mut inputs = self.plan.config.flags_of(service);
-        inputs.extend(self.proxies.lines());
+        let mut inputs = Vec::from_iter(self.proxies.lines());
         inputs.push(self.manager.program_identity()?);
         let master = self.plan.server.as_ref().filter(|_| service == Service::Server);
         inputs.extend(master.and_then(|args| args.master.advertise_address).map(|address| address.to_string()));
@@ -279,10 +279,16 @@ impl Installation<'_> {
         inputs.extend(master_dir.is_some_and(leaving::is_done).then(|| "left".to_owned()));
         inputs.extend(self.plan.files_of(service).into_iter().map(|file| fs::read_to_string(file).unwrap_or_default()));
         inputs.extend(identity.iter().map(|name| fs::read_to_string(dir.join(name)).unwrap_or_default()));
-        let stamp = join::token::hash(&serde_json::to_vec(&inputs)?);
+        let stamp_with = |config: &Config| {
+            serde_json::to_vec(&[config.flags_of(service), inputs.clone()].concat()).map(|it| join::token::hash(&it))
+        };
+        let stamp = stamp_with(&self.plan.config)?;
+        // The service is just as current once new addresses have left the file.
+        let stamps = format!("{stamp}\n{}", stamp_with(&self.plan.final_config())?);
+
         let former = fs::read_to_string(dir.join(STAMP)).ok();
         let is_running = self.manager.state(service)?.is_running();
-        if is_running && former.as_ref() == Some(&stamp) {
+        if is_running && former.iter().flat_map(|stamps| stamps.lines()).any(|line| line == stamp) {
             self.manager.install(service)?;
             return Ok("is unchanged and");
         }
@@ -294,7 +300,7 @@ impl Installation<'_> {
         self.stopped = Some(service);
         self.resume(service).await?;
         self.stopped = None;
-        files::write_durably(&dir.join(STAMP), stamp.as_bytes(), 0o600)?;
+        files::write_durably(&dir.join(STAMP), stamps.as_bytes(), 0o600)?;
         Ok("is")
     }
 

@@ -169,7 +169,7 @@ fn a_survivor_rejoins_a_restored_cluster_once_that_has_taken_over() {
 fn the_node_of_a_restored_master_stays_away_from_a_survivor() {
     close_network();
     let (m1, m2) = (Host::boot("m1", 0, 1), Host::boot("m2", 0, 2));
-    install(&[&m1], "--disable-agent", &[]);
+    m1.ok(&without_pods("kontiki install server --init"));
     let safe = tempfile::tempdir().expect("a directory");
     let safe = safe.path().display();
     m1.ok(&format!("kontiki backup key >{safe}/key; kontiki backup save; cp {SERVER_DIR}/backups/*.tar.age {safe}"));
@@ -224,9 +224,11 @@ fn a_replaced_master_that_is_purged_spares_the_node_of_its_namesake() {
 fn a_tie_breaker_becomes_a_full_master_as_leave_advises() {
     close_network();
     let (m1, m2, m3) = (Host::boot("m1", 0, 1), Host::boot("m2", 0, 2), Host::boot("m3", 0, 3));
-    install(&[&m1], "--disable-agent", &[]);
+    m1.ok(&without_pods("kontiki install server --init"));
     m2.ok(&without_pods(&join_line(&m1, "10.0.0.1", "server")));
-    m3.ok(&format!("unset KONTIKI_CGROUP_ROOT; {} --tie-breaker", join_line(&m1, "10.0.0.1", "server")));
+    let token = m1.ok("kontiki token create --role tie-breaker");
+    let join = format!("kontiki install server --join https://10.0.0.1:6443 --token {}", token.trim());
+    m3.ok(&format!("unset KONTIKI_CGROUP_ROOT; {join} --tie-breaker"));
     steps(&m1, "eventually eval '! kontiki store status | grep learner'");
 
     assert!(m3.ok("kontiki leave").contains("kontiki install server --tie-breaker=false"));

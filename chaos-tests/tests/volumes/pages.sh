@@ -104,6 +104,7 @@ move_master() {
 	ip address add "10.1.0.$1/24" dev eth0
 	run_page how-to/masters '--peer' 'address 10.1.0.1' "address 10.1.0.$1" "m$1=10.1.0.$1" m1=10.1.0.1
 	same "$(sed -n '/^peer:/p' /etc/kontiki/config.yaml)" ''
+	same "$(kontiki install server | grep -c 'Restarting kontiki-server' || true)" 0
 }
 
 three_masters_vote() { same "$(kontiki store status | grep -c follower)" 2; }

@@ -105,10 +105,8 @@ async fn preview(
         let preview::Request { token, role } = decode(&body)?;
         if service.calling_node(&request).is_err() {
             let token: Token = token.parse()?;
-            // Both kinds of master get the same preview, which holds no secret.
-            let needed = if role == Role::Master { Role::TieBreaker } else { role };
             service.store.read_index().await?;
-            token.spend(&service.store.view(), needed, 1)?;
+            token.spend(&service.store.view(), role, 1)?;
         }
 
         let masters = match role {

@@ -275,8 +275,7 @@ async fn token_through(dir: &Path, master: &Master, url: &str) -> Result<Token> 
         (access, keys.for_masters().cluster.cert.clone())
     };
 
-    let role = if master.tie_breaker { Role::TieBreaker } else { Role::Master };
-    let (token, put) = Token::pinning(&authority, role, 1, 1)?;
+    let (token, put) = Token::pinning(&authority, Role::of_master(master.tie_breaker), 1, 1)?;
     let stored = access.kv(url)?.txn(records::txn(Vec::new(), vec![put])).await;
     stored.with_context(|| format!("the master does not respond at {url}: is it running?"))?;
     Ok(token)
@@ -315,7 +314,7 @@ pub async fn must_rejoin(args: &ServerArgs, master: &Master) -> Result<bool> {
         // Its next start finishes that.
         Some(Rejoining { admission: Some(_), .. }) => Ok(false),
         Some(begun) if begun.former == master.member_id => Ok(true),
-        _ => match preview::roster(url, &token::from_flag(token)?).await? {
+        _ => match preview::roster(url, &token::from_flag(token)?, Role::of_master(master.tie_breaker)).await? {
             Some(roster) => has_lost_place(master, &roster),
             None => Ok(false),
         },

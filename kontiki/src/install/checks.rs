@@ -106,7 +106,8 @@ async fn ranges(plan: &Plan, token: Option<&Token>, say: &mut dyn FnMut(&str)) -
             return Ok(Some(Ranges::of(&master.settings)));
         }
         if let Some((url, token)) = args.join.as_deref().zip(token) {
-            return preview::check(url, token, Role::Master, args.master.advertise_address, &[]).await;
+            let role = Role::of_master(args.tie_breaker);
+            return preview::check(url, token, role, args.master.advertise_address, &[]).await;
         }
         let choice = kontiki_master::choose_ranges(args).await?;
         choice.notice.inspect(|notice| say(notice));

@@ -10,7 +10,10 @@ use kontiki_host::files;
 use kontiki_master::ServerArgs;
 use kontiki_pki::{
     identity::Master,
-    join::{preview::NoRoster, token},
+    join::{
+        preview::NoRoster,
+        token::{self, Role},
+    },
 };
 
 /// In a master's directory: one hash a line.
@@ -20,6 +23,7 @@ const FILE: &str = "joined-with";
 pub(super) async fn must_rejoin(args: &ServerArgs, master: &Master, say: &mut dyn FnMut(&str)) -> Result<bool> {
     let error = match kontiki_master::must_rejoin(args, master).await {
         Err(error) if error.is::<NoRoster>() => error,
+        Ok(false) => return record(args).map(|()| false),
         verdict => return verdict,
     };
 
@@ -33,13 +37,15 @@ pub(super) async fn must_rejoin(args: &ServerArgs, master: &Master, say: &mut dy
         say(&format!("warning: {error}. This master stays in its present cluster."));
         return Ok(false);
     }
+
+    let role = Role::of_master(master.tie_breaker);
     bail!(
-        "{error}. Give the address of a running master, and a new token from `kontiki token create` there. To keep this master in \
-         its present cluster, leave --join and --token out"
+        "{error}. Give the address of a running master, and a new token from `kontiki token create --role {role}` there. To keep \
+         this master in its present cluster, leave --join and --token out"
     )
 }
 
-/// Adds the values of these flags, if there are any.
+/// Adds the values of these flags, which a cluster has accepted, if there are any.
 pub(super) fn record(args: &ServerArgs) -> Result<()> {
     let history = read(args);
     let Some(line) = line(args)?.filter(|line| !history.contains(line)) else { return Ok(()) };
@@ -59,10 +65,7 @@ fn line(args: &ServerArgs) -> Result<Option<String>> {
 #[cfg(test)]
 mod tests {
     use kontiki_config::{Config, Service};
-    use kontiki_pki::{
-        Authority,
-        join::token::{Role, Token},
-    };
+    use kontiki_pki::{Authority, join::token::Token};
 
     use super::*;
 
@@ -100,11 +103,12 @@ mod tests {
         let mut said = String::new();
         assert!(!must_rejoin(&original, &master, &mut |text| said.push_str(text)).await.unwrap());
         assert!(said.starts_with("warning"), "{said}");
+        assert_eq!(read(&original), "", "no cluster has accepted them");
 
         record(&original).unwrap();
         record(&later).unwrap();
         assert!(!must_rejoin(&original, &master, &mut |_| {}).await.unwrap());
         let complaint = must_rejoin(&wrong, &master, &mut |_| {}).await.unwrap_err().to_string();
-        assert!(complaint.contains("not an https URL") && complaint.contains("a new token"), "{complaint}");
+        assert!(complaint.contains("not an https URL") && complaint.contains("--role master"), "{complaint}");
     }
 }

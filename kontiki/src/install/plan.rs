@@ -104,11 +104,15 @@ impl Plan {
         })
     }
 
-    /// The file to keep once the services are ready.
-    pub(super) fn final_text(&self) -> String {
+    /// The settings to keep once the services are ready.
+    pub(super) fn final_config(&self) -> Config {
         let mut config = self.config.clone();
         config.0.retain(|key, _| !UNTIL_READY.contains(&key.as_str()));
-        config.to_text(&self.text)
+        config
+    }
+
+    pub(super) fn final_text(&self) -> String {
+        self.final_config().to_text(&self.text)
     }
 
     /// The master that is being installed, unless it is a tie-breaker.

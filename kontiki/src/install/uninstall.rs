@@ -57,11 +57,16 @@ pub(crate) async fn run(args: UninstallArgs, say: &mut dyn FnMut(&str)) -> Resul
     let may_delete_volumes = args.delete_volumes || (is_confirmed && !listed.is_empty());
 
     remove_node(&manager, &agent).await?;
-    let mut has_left = false;
+    let mut is_node_gone = false;
     if args.purge && is_master && !leaving::is_requested(&server.dir) {
-        match leave(&server.dir, Some(&agent)).await {
+        // The name of a revoked node may be another machine's now.
+        let is_revoked = match &node {
+            Some(node) => kontiki_agent::is_revoked(&agent.dir, node).await,
+            None => false,
+        };
+        match leave(&server.dir, Some(&agent).filter(|_| !is_revoked)).await {
             Ok(has_other_masters) => {
-                has_left = true;
+                is_node_gone = !is_revoked;
                 keeps_keys &= !has_other_masters;
                 say(match has_other_masters {
                     true => "This master has left its cluster.",
@@ -98,7 +103,7 @@ pub(crate) async fn run(args: UninstallArgs, say: &mut dyn FnMut(&str)) -> Resul
     }
     remove_empty_dirs();
     say(&conclusion(is_master, node.is_some(), args.purge));
-    if let Some(node) = node.filter(|_| args.purge && !has_left) {
+    if let Some(node) = node.filter(|_| args.purge && !is_node_gone) {
         say(&format!(
             "Remove its Node from the cluster with `kubectl delete node {}`, unless another machine has taken that name.",
             node.name
@@ -254,7 +259,6 @@ pub(super) async fn leave(dir: &Path, agent: Option<&AgentArgs>) -> Result<bool>
     if let Some(agent) = agent.filter(|_| !membership.master.tie_breaker)
         && let Some(node) = Node::load(&agent.dir)?
         && !membership.is_replaced().await
-        && !kontiki_agent::is_revoked(&agent.dir, &node).await
     {
         let connection = Connection::as_admin(dir, &membership.master)?;
         match timeout(REQUEST_TIMEOUT, connection.nodes().delete(&node.name, &DeleteParams::default())).await? {

@@ -58,8 +58,8 @@ pub struct Roster {
 pub struct NoRoster(anyhow::Error);
 
 /// The roster of the cluster at `url`, after one request. `None` from a master of 0.5.0.
-pub async fn roster(url: &str, token: &Token) -> Result<Option<Roster>, NoRoster> {
-    let request = Request { token: token.to_string(), role: Role::Master };
+pub async fn roster(url: &str, token: &Token, role: Role) -> Result<Option<Roster>, NoRoster> {
+    let request = Request { token: token.to_string(), role };
     let preview: Preview = client::post_once(url, PATH, token, &request).await.map_err(NoRoster)?;
     Ok(preview.roster)
 }
@@ -94,7 +94,7 @@ pub async fn check(
     );
 
     if let Some(address) = address.filter(|address| addresses.contains(address)) {
-        let flag = if role == Role::Master { "--advertise-address" } else { "--node-address" };
+        let flag = if role == Role::Node { "--node-address" } else { "--advertise-address" };
         let toward_master = client::probe(url, token).await?;
         let is_same_machine = addresses.contains(&toward_master);
         ensure!(

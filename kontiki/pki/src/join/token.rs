@@ -48,6 +48,11 @@ impl fmt::Display for Role {
 }
 
 impl Role {
+    /// The role of either kind of master.
+    pub fn of_master(is_tie_breaker: bool) -> Self {
+        if is_tie_breaker { Self::TieBreaker } else { Self::Master }
+    }
+
     /// Fails unless a token of this role admits a machine that asks for the role `wanted`.
     fn admit(self, wanted: Self) -> Result<()> {
         let create = format!("create one with `kontiki token create --role {wanted}`");
