@@ -47,8 +47,14 @@ fn no_loss_or_upgrade_of_a_machine_costs_more_than_a_second() {
 #[test]
 fn busy_machines_on_a_lossy_network_are_not_avoided() {
     let length = std::env::var("KONTIKI_BUSY_FOR").unwrap_or_else(|_| "601s".to_owned());
-    let said = passes(&in_a_cloud(), &format!("--faults machines-busy --for {length}"), None);
+    let cluster = in_a_cloud();
+    let began = jiff::Timestamp::now();
+
+    let said = passes(&cluster, &format!("--faults machines-busy --for {length}"), None);
+
     assert!(said.contains(" packets dropped; ") && said.contains("; no node was avoided"), "{said}");
+    let changes = cluster.said("a member's role has changed");
+    assert!(changes.iter().all(|time| *time < began), "a role or the leader has changed at {changes:?}");
 }
 
 #[test]

@@ -12,8 +12,9 @@ use crate::{
 
 /// The interval lets each leader be well for 10 s. One that is impaired sooner stays longer, since the masters then suspect the load.
 #[test]
-fn a_sick_leader_costs_the_healthy_machines_at_most_five_seconds() {
-    let said = passes(&in_a_cloud(), "--faults sick-machines --victim leader --interval 9s --for 231s", None);
+fn a_sick_leader_stops_writes_for_at_most_two_seconds() {
+    let flags = "--faults sick-machines --victim leader --interval 9s --for 231s --max-gap 2s";
+    let said = passes(&in_a_cloud(), flags, None);
     assert!(said.contains("11 faults, all took effect"), "{said}");
 }
 

@@ -65,11 +65,16 @@ impl State {
         let responsive = || self.links.iter().filter(|(id, link)| voters.contains(id) && link.responds());
         let needed = (voters.len() / 2).max(1);
         let is_on_time = responsive().filter(|(_, it)| it.time().is_some() && skew(it).is_none()).count() >= needed;
-        let mut ranked: Vec<_> = responsive().map(|(id, link)| (link.lateness(), *id)).collect();
-        ranked.sort_unstable();
-        let complaints = self.links.iter_mut().filter_map(|(id, link)| {
-            let usual = ranked.iter().filter(|(_, other)| other != id).nth(needed - 1);
-            let slow = link.symptom(usual.map(|(lateness, _)| *lateness));
+        let usual_beside = |(id, link): (&u64, &Link)| {
+            let others = responsive().filter(|(other, _)| *other != id);
+            let mut ranked = Vec::from_iter(others.map(|(_, other)| other.lateness_beside(link)));
+            ranked.sort_unstable();
+            ranked.get(needed - 1).copied()
+        };
+        let usual = Vec::from_iter(self.links.iter().map(usual_beside));
+
+        let complaints = self.links.iter_mut().zip(usual).filter_map(|((id, link), usual)| {
+            let slow = link.symptom(usual);
             let clock = skew(link).filter(|_| is_on_time).map(|ahead_seconds| Symptom::Clock { ahead_seconds });
             Some((*id, clock.or(slow)?))
         });

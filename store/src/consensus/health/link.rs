@@ -18,6 +18,8 @@ const VERY_LATE: Duration = Duration::from_millis(500);
 const TOGETHER: Duration = Duration::from_millis(50);
 /// How long a delay or a report counts.
 pub(super) const WINDOW: Duration = Duration::from_secs(10);
+/// Delays that ended so long before a link's first one belong to an earlier fault.
+const EARLIER: Duration = Duration::from_secs(2);
 /// A link stands out with so many delays more than [`FACTOR`] times those of the usual link.
 pub(super) const LATE_MIN: usize = 6;
 const FACTOR: usize = 4;
@@ -40,8 +42,12 @@ impl Recent {
         }
     }
 
+    fn iter(&self) -> impl Iterator<Item = Instant> {
+        self.0.iter().copied().filter(|at| at.elapsed() < WINDOW)
+    }
+
     pub(super) fn count(&self) -> usize {
-        self.0.iter().filter(|at| at.elapsed() < WINDOW).count()
+        self.iter().count()
     }
 }
 
@@ -131,8 +137,14 @@ impl Link {
         contact.report.time?.checked_add_unsigned(contact.heard.elapsed().as_secs())
     }
 
-    pub(super) fn lateness(&self) -> usize {
+    fn lateness(&self) -> usize {
         self.delays.count()
+    }
+
+    /// This link's lateness as a yardstick for another. An earlier fault here must not excuse a new one there.
+    pub(super) fn lateness_beside(&self, other: &Self) -> usize {
+        let Some(first) = other.delays.iter().next() else { return self.lateness() };
+        self.delays.iter().filter(|at| *at + EARLIER >= first).count()
     }
 
     /// The shortest round trip.
@@ -207,6 +219,20 @@ mod tests {
             probe(&mut link, 2, &[900]).await;
             assert_eq!(link.symptom(usual), None, "{what}, and then a restart");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_earlier_fault_of_one_link_does_not_excuse_another() {
+        let [mut healed, mut sick] = [Link::default(), Link::default()];
+        probe(&mut sick, 1, &[1]).await;
+        probe(&mut healed, 1, &[1, 600, 200]).await;
+        sleep(EARLIER * 2).await;
+
+        probe(&mut sick, 1, &[300; 6]).await;
+        assert_eq!((healed.lateness(), healed.lateness_beside(&sick)), (3, 0));
+
+        probe(&mut healed, 1, &[200]).await;
+        assert_eq!(healed.lateness_beside(&sick), 1);
     }
 
     #[tokio::test(start_paused = true)]
