@@ -312,3 +312,58 @@ fn a_stopping_master_serves_for_its_whole_shutdown_delay() {
     let seconds: u32 = served.trim().parse().expect("a number");
     assert!(seconds > 32, "the last write was {seconds} s after the signal");
 }
+
+/// Three voters without pods.
+fn three_masters() -> [Host; 3] {
+    let hosts = [Host::boot("m1", 0, 1), Host::boot("m2", 0, 2), Host::boot("m3", 0, 3)];
+    let [m1, others @ ..] = &hosts;
+    m1.ok(&without_pods("kontiki install server --init"));
+    for host in others {
+        host.ok(&without_pods(&join_line(m1, "10.0.0.1", "server")));
+    }
+    steps(m1, r#"eventually eval 'same "$(kontiki store status | grep -c follower)" 2'"#);
+    hosts
+}
+
+#[test]
+fn a_purge_spares_a_master_that_the_quorum_needs() {
+    close_network();
+    let [m1, m2, m3] = three_masters();
+    kill_master(&m3);
+    steps(&m1, "eventually eval 'kontiki master list | grep \"does not respond\"'");
+    assert!(m1.ok("kontiki master promote m3").contains("has a vote already, but"));
+
+    advises(&m2, "kontiki leave", "First bring back or remove the masters that are down");
+    advises(&m2, "kontiki uninstall --purge", "Nothing was deleted");
+    m2.ok("kubectl create configmap after");
+
+    m2.ok("kontiki uninstall; kontiki uninstall --purge");
+    m2.ok(&format!("test ! -e {SERVER_DIR}"));
+}
+
+/// The mark is what a `kontiki leave` leaves behind if it is killed before the cluster has responded.
+#[test]
+fn a_master_whose_leave_was_killed_stays_a_member_until_it_is_purged() {
+    close_network();
+    let [m1, m2, _m3] = three_masters();
+    kill_master(&m2);
+    m2.ok(&format!("touch {SERVER_DIR}/left"));
+
+    m2.ok(&without_pods("kontiki install server"));
+    steps(&m2, &format!("eventually test ! -e {SERVER_DIR}/left"));
+
+    let purged = m2.ok(&format!("touch {SERVER_DIR}/left; kontiki uninstall --purge"));
+    assert!(purged.contains("has left its cluster"), "{purged}");
+    assert!(!m1.ok("kontiki store status").contains("m2"));
+}
+
+#[test]
+fn the_name_of_a_running_master_is_refused() {
+    close_network();
+    let (m1, m2) = (Host::boot("m1", 0, 1), Host::boot("m2", 0, 2));
+    m1.ok(&without_pods("kontiki install server --init"));
+    let line = without_pods(&join_line(&m1, "10.0.0.1", "server"));
+
+    advises(&m2, &format!("{line} --name m1"), "a master named m1 is running");
+    m2.ok(&line);
+}

@@ -18,7 +18,10 @@ use proto::etcdserverpb::{
 use serde_json::Value;
 use store::{Impairment, WriteCoalescer, state_machine::Position};
 use tokio::net::TcpStream;
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
+use tonic::{
+    Code,
+    transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity},
+};
 use tower::ServiceExt as _;
 
 /// How long one call may take.
@@ -26,6 +29,15 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A change of the membership may need another leader first.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Why the store refuses to remove a voter that its quorum needs.
+pub const NO_HEALTHY_MAJORITY: &str =
+    "the remaining voters would have no healthy majority. First bring back or remove the masters that are down";
+
+/// The store has refused to remove a member, so nothing has changed.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct RemovalRefused(String);
 
 /// A master's status, with what Kontiki adds to it.
 #[derive(Default)]
@@ -116,11 +128,17 @@ impl Access {
         responses.into_iter().flatten().max_by_key(|(log_end, _)| *log_end)
     }
 
-    /// Removes a member; its data stay where they are.
+    /// Removes a member; its data stay where they are. After any error but [`RemovalRefused`], it may have been removed.
     pub async fn remove_member(&self, url: &str, id: u64) -> Result<()> {
         let mut client = ClusterClient::new(connect(&self.endpoint(url)?.timeout(CHANGE_TIMEOUT)));
-        client.member_remove(MemberRemoveRequest { id }).await?;
-        Ok(())
+        let Err(status) = client.member_remove(MemberRemoveRequest { id }).await else { return Ok(()) };
+
+        let why = match status.code() {
+            Code::FailedPrecondition => NO_HEALTHY_MAJORITY,
+            Code::InvalidArgument => status.message().trim_start_matches("kontiki: "),
+            _ => return Err(status.into()),
+        };
+        Err(RemovalRefused(why.to_owned()).into())
     }
 
     /// One master's own view of the group.

@@ -36,6 +36,8 @@ pub fn subject(name: &str) -> ObjectReference {
 pub struct RoleChange {
     /// When it last happened.
     pub time: Timestamp,
+    /// How often it has happened.
+    pub count: i32,
     /// The master, the change and its reason.
     pub message: String,
     /// The master's name, if it has lost its vote.
@@ -58,7 +60,7 @@ impl RoleChange {
     /// The change that an Event reports, unless that is incomplete.
     pub fn of(event: Event) -> Option<Self> {
         let demoted = event.involved_object.name.filter(|_| event.reason.as_deref() == Some(DEMOTED));
-        Some(Self { time: event.last_timestamp?.0, message: event.message?, demoted })
+        Some(Self { time: event.last_timestamp?.0, count: event.count.unwrap_or(1), message: event.message?, demoted })
     }
 
     /// Why the master with this name has lost its vote, if this is that change.
@@ -71,6 +73,7 @@ impl RoleChange {
     pub fn line(&self) -> String {
         let seconds = apimachinery::clock::now().duration_since(self.time).as_secs();
         let age = kontiki_host::text::age(seconds.try_into().unwrap_or(0));
-        format!("{age} ago, {}", apimachinery::text::printable(&self.message))
+        let repeated = if self.count > 1 { format!(" ({} times)", self.count) } else { String::new() };
+        format!("{age} ago{repeated}, {}", apimachinery::text::printable(&self.message))
     }
 }

@@ -27,7 +27,7 @@ use kontiki_pki::{
 };
 use kube::{
     Api,
-    api::{Patch, PatchParams},
+    api::{DeleteParams, Patch, PatchParams},
 };
 use proto::etcdserverpb::Member;
 use serde_json::json;
@@ -76,7 +76,7 @@ pub async fn run(dir: &Path) -> Result<String> {
 pub struct Membership {
     dir: PathBuf,
     /// The master of that directory, which may be no member any more.
-    pub master: Master,
+    master: Master,
     access: etcd::Access,
     /// The etcd port that has responded.
     url: String,
@@ -115,7 +115,7 @@ impl Membership {
     }
 
     /// Whether another master has taken this one's name, and with it the Node.
-    pub async fn is_replaced(&self) -> bool {
+    async fn is_replaced(&self) -> bool {
         let is_listed = is_member(&self.master, &self.members);
         let namesakes = self.others().filter(|member| member.name == self.master.name);
 
@@ -139,9 +139,30 @@ impl Membership {
         let removed = stop.run_until_cancelled(self.access.remove_member(&self.url, master.member_id)).await;
         if let Err(error) = removed.unwrap_or_else(|| bail!("interrupted before the response arrived")) {
             leaving::forget(dir)?;
-            return Err(error).context("the cluster did not remove this master");
+            let outcome = match error.is::<etcd::RemovalRefused>() {
+                true => "the cluster did not remove this master",
+                false => "this master may have been removed: repeat this command",
+            };
+            return Err(error).context(outcome);
         }
         Ok(())
+    }
+
+    /// Deletes the Node of a master that has left, and returns whether it has. A tie-breaker cannot delete the Node that its
+    /// machine may once have been, and no machine may delete that of one that has taken its name.
+    pub async fn delete_node(&self, name: &str) -> Result<bool> {
+        if self.master.tie_breaker || self.is_replaced().await {
+            return Ok(false);
+        }
+
+        let delete = async || {
+            let nodes = self.nodes(self.remaining_apis().await?).await?;
+            match nodes.delete(name, &DeleteParams::default()).await {
+                Err(kube::Error::Api(status)) if status.code == 404 => anyhow::Ok(true),
+                deleted => Ok(deleted.map(|_| true)?),
+            }
+        };
+        retry(async || timeout(REQUEST_TIMEOUT, delete()).await?).await
     }
 
     /// Takes the role from the master's Node, and deletes the keys and the data once the cluster works without them.
@@ -177,12 +198,16 @@ impl Membership {
         bail!("no other master responds with a quorum")
     }
 
-    async fn remove_node_role(&self, servers: Vec<String>) -> Result<()> {
+    async fn nodes(&self, servers: Vec<String>) -> Result<Api<Node>> {
         let pki = self.dir.join("pki");
         let identity = Some(Pair::load(&pki, "admin")?);
         let access =
             ApiAccess { servers, authority: Keys::load(&pki)?.cluster_bundle(), identity, token: None, plugin: None };
-        let nodes: Api<Node> = Api::all(access.client("kontiki-leave").await?);
+        Ok(Api::all(access.client("kontiki-leave").await?))
+    }
+
+    async fn remove_node_role(&self, servers: Vec<String>) -> Result<()> {
+        let nodes = self.nodes(servers).await?;
         if self.is_replaced().await {
             // The request still shows that the others serve.
             return Ok(nodes.get_opt(&self.master.name).await.map(drop)?);

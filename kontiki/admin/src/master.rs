@@ -113,6 +113,10 @@ async fn promote(chosen: &Chosen) -> Result<String> {
     let member = find(&cluster.group.store.members, &chosen.name, |member| member.role != Role::Silent)?;
     let name = printable(&member.name);
 
+    if let Some(problem) = cluster.group.problem(member).filter(|_| member.voter) {
+        return Ok(format!("{name} has a vote already, but {}.", printable(&problem)));
+    }
+
     cluster.change(member, "promote").await.with_context(|| format!("{name} stays a spare"))?;
     Ok(format!("{name} votes."))
 }

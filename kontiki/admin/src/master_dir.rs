@@ -1,6 +1,6 @@
 //! Finds the master whose keys a command uses.
 
-use std::path::PathBuf;
+use std::{io, path::PathBuf};
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
@@ -79,7 +79,14 @@ pub(crate) fn own_masters(args: &AdminArgs) -> Result<Vec<MasterDir>> {
     for dir in &dirs {
         let local = || Ok(Cluster::open(dir)?.map_or_default(|cluster| MasterDir::all_of(&cluster)));
         let found = MasterDir::load(dir).and_then(|master| master.map_or_else(local, |master| Ok(vec![master])));
-        let masters = found.context("run this as root")?;
+        let is_denied = |error: &anyhow::Error| {
+            error
+                .root_cause()
+                .downcast_ref::<io::Error>()
+                .is_some_and(|it| it.kind() == io::ErrorKind::PermissionDenied)
+        };
+        let masters =
+            found.map_err(|error| if is_denied(&error) { error.context("run this as root") } else { error })?;
         if !masters.is_empty() {
             return Ok(masters);
         }

@@ -44,10 +44,11 @@ pub struct RecoverArgs {
 /// Shows what a recovery would do, and does it with `--yes`.
 pub async fn run(args: &RecoverArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     let dir = &args.dir;
+    // Before the lock, whose error would make somebody stop a tie-breaker for nothing.
+    Master::load(dir)?.as_ref().map(Master::require_keys).transpose()?;
     let _lock = files::lock(dir).context("stop the master before a recovery")?;
     finish(dir)?;
     let master = Master::load(dir)?.with_context(|| format!("{} holds no master", dir.display()))?;
-    master.require_keys()?;
     let owner = Owner { cluster_id: master.settings.cluster_id, member_id: master.member_id };
     let stopped = restore::of_stopped_member(&dir.join("data"), owner).await?;
     let survey = Survey::make(dir, &master, &stopped).await?;

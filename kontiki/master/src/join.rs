@@ -217,6 +217,13 @@ impl JoinService {
             );
         }
 
+        let stays = |member: &&Member| Some(member.id) != replaces && member.id != request.member_id;
+        anyhow::ensure!(
+            !members.iter().filter(stays).any(|member| member.name == request.name && self.store.reaches(member.id)),
+            "a master named {} is running: give another --name, or stop that one first",
+            request.name
+        );
+
         let member = Member {
             id: request.member_id,
             name: request.name.clone(),
@@ -225,8 +232,8 @@ impl JoinService {
             learner: true,
             tie_breaker: request.tie_breaker.is_some(),
         };
-        let others = members.into_iter().filter(|member| Some(member.id) != replaces && member.id != request.member_id);
-        let others = others.filter_map(|member| Some((member.id, member.peer_urls.into_iter().next()?))).collect();
+        let others = members.iter().filter(stays);
+        let others = others.filter_map(|member| Some((member.id, member.peer_urls.first()?.clone()))).collect();
         let mut options = JoinOptions::default();
         (options.replaces, options.feature_level) = (replaces, Some(request.feature_level));
         let added = self.store.member_join(member.clone(), options).await;

@@ -11,7 +11,7 @@ use axum::{
     response::IntoResponse as _,
     routing::post,
 };
-use kontiki_access::routes::MEMBERS_PATH;
+use kontiki_access::{etcd::NO_HEALTHY_MAJORITY, routes::MEMBERS_PATH};
 use store::Error;
 
 use crate::{
@@ -44,9 +44,7 @@ async fn change(
         Ok(()) | Err(Error::MemberNotLearner) => return Ok(StatusCode::NO_CONTENT.into_response()),
         Err(Error::MemberNotFound) if action == "remove" => return Ok(StatusCode::NO_CONTENT.into_response()),
         Err(Error::MemberNotFound) => "it is no member any more",
-        Err(Error::NotEnoughStartedMembers) => {
-            "the remaining voters would have no healthy majority. First bring back or remove the masters that are down"
-        }
+        Err(Error::NotEnoughStartedMembers) => NO_HEALTHY_MAJORITY,
         Err(Error::BadLeaderTransferee) => "only a voter that responds can lead",
         Err(Error::LearnerNotReady) => "it is down, impaired or still catching up. Try again when it is healthy",
         Err(Error::VoteNotNeeded) => "its vote would let no more masters or zones fail. It gets one when that changes",

@@ -23,7 +23,7 @@ use std::{
 use anyhow::{Context as _, Result, bail, ensure};
 use apimachinery::back_off::BackOff;
 use kontiki_access::{
-    etcd,
+    etcd, leaving,
     peers::{self, Peers},
 };
 use kontiki_host::files::{self, PathContext as _};
@@ -134,6 +134,7 @@ fn started(master: &Master) -> String {
 /// that has become needless.
 pub(crate) async fn remember_peers(dir: PathBuf, master: Master, store: Store) -> Result<()> {
     let mut known = Peers::load(&dir);
+    let mut was_to_leave = leaving::is_requested(&dir);
     let mut ticks = tokio::time::interval(LOOK_EVERY);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -146,6 +147,10 @@ pub(crate) async fn remember_peers(dir: PathBuf, master: Master, store: Store) -
         // A quorum serves this member, so data that seemed damaged at an earlier start is not.
         if let Err(error) = give_up(&dir) {
             tracing::warn!(error = format!("{error:#}"), "cannot forget an earlier attempt to rejoin");
+        }
+        // Nor has a `kontiki leave` from before this start come to its end.
+        if was_to_leave && store.members().iter().any(|member| member.id == master.member_id) {
+            was_to_leave = leaving::forget(&dir).is_err();
         }
 
         let found = Peers { stores, apis };

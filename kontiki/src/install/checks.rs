@@ -138,7 +138,7 @@ async fn master(
         check_address(address, "--advertise-address")?;
     }
     ensure!(
-        !leaving::is_requested(&args.dir) || args.join.is_some() || restores,
+        !leaving::is_done(&args.dir) || args.join.is_some() || restores,
         "this master has left its cluster: add --join and --token to rejoin, or run `kontiki leave` and `kontiki install agent` \
          to make it a worker"
     );

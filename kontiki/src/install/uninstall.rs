@@ -22,16 +22,13 @@ use kontiki_host::{
 use kontiki_local_cluster::down;
 use kontiki_master::ServerArgs;
 use kontiki_pki::{identity::Node, join::token};
-use kube::api::DeleteParams;
 use node_agent::LocalVolumes;
-use tokio::time::timeout;
 
 use super::{
     CONFIG_DIR, MODULES, Manager, STAMP,
     checks::{self, DATA_DIR},
     output,
     plan::lasting_only,
-    readiness::{Connection, REQUEST_TIMEOUT},
     services::{LOG_DIR, RUN_DIR},
 };
 use crate::install::args::UninstallArgs;
@@ -53,32 +50,17 @@ pub(crate) async fn run(args: UninstallArgs, say: &mut dyn FnMut(&str)) -> Resul
     let asks_for_volumes = args.purge && !args.delete_volumes;
     let listed = if asks_for_volumes { local_volumes(&agent)?.contents } else { Vec::new() };
     let is_confirmed = (asks_for_keys || !listed.is_empty()) && confirm(asks_for_keys, &listed, say)?;
-    let mut keeps_keys = asks_for_keys && !is_confirmed;
     let may_delete_volumes = args.delete_volumes || (is_confirmed && !listed.is_empty());
 
+    let has_left_earlier = args.purge && leaving::is_done(&server.dir);
+    let left = if args.purge && is_master { leave_for_purge(&server.dir, say).await? } else { None };
+    let keeps_keys = asks_for_keys && !is_confirmed && left.is_none();
+
     remove_node(&manager, &agent).await?;
-    let mut is_node_gone = false;
-    if args.purge && is_master && !leaving::is_requested(&server.dir) {
-        // The name of a revoked node may be another machine's now.
-        let is_revoked = match &node {
-            Some(node) => kontiki_agent::is_revoked(&agent.dir, node).await,
-            None => false,
-        };
-        match leave(&server.dir, Some(&agent).filter(|_| !is_revoked)).await {
-            Ok(has_other_masters) => {
-                is_node_gone = !is_revoked;
-                keeps_keys &= !has_other_masters;
-                say(match has_other_masters {
-                    true => "This master has left its cluster.",
-                    false => "This was the only master of its cluster.",
-                });
-            }
-            Err(error) => say(&format!(
-                "warning: this master could not leave its cluster ({error:#}). If the others have a quorum, remove it with \
-                 `kontiki master remove`, or install a new master at this address. If they have none, see `kontiki recover --help`."
-            )),
-        }
-    }
+    let is_node_gone = match &left {
+        Some(membership) => delete_node(membership, &agent).await,
+        None => false,
+    };
     remove_master(&manager, &server.dir).await?;
     if keeps_keys {
         let kept = keep_keys(&server.dir).context("cannot keep the keys, so no data was deleted: see --delete-keys")?;
@@ -93,7 +75,7 @@ pub(crate) async fn run(args: UninstallArgs, say: &mut dyn FnMut(&str)) -> Resul
         if node.is_some() || is_default(&agent.dir) {
             purge_node(&agent, may_delete_volumes, say)?;
         }
-        if is_master || leaving::is_done(&server.dir) || is_default(&server.dir) {
+        if is_master || has_left_earlier || is_default(&server.dir) {
             remove_data(&server.dir, &[])?;
         }
         remove_data(Path::new(LOG_DIR), &[])?;
@@ -102,7 +84,7 @@ pub(crate) async fn run(args: UninstallArgs, say: &mut dyn FnMut(&str)) -> Resul
         files::remove_durably(Path::new(kontiki_host::config_file::PATH))?;
     }
     remove_empty_dirs();
-    say(&conclusion(is_master, node.is_some(), args.purge));
+    say(&conclusion(is_master || has_left_earlier, node.is_some(), args.purge));
     if let Some(node) = node.filter(|_| args.purge && !is_node_gone) {
         say(&format!(
             "Remove its Node from the cluster with `kubectl delete node {}`, unless another machine has taken that name.",
@@ -250,24 +232,49 @@ pub(super) async fn remove_master(manager: &Manager, dir: &Path) -> Result<()> {
     files::remove_durably(&dir.join(STAMP))
 }
 
-/// Takes a master, running or not, and the Node of its stopped agent out of the cluster. False for the only master, which has
-/// nobody to tell.
-pub(super) async fn leave(dir: &Path, agent: Option<&AgentArgs>) -> Result<bool> {
-    let Some(membership) = Membership::read(dir).await? else { return Ok(false) };
-    // A tie-breaker cannot delete the Node that its machine may once have been.
-    // Nor may a machine delete the Node of one that has taken its name.
-    if let Some(agent) = agent.filter(|_| !membership.master.tie_breaker)
-        && let Some(node) = Node::load(&agent.dir)?
-        && !membership.is_replaced().await
-    {
-        let connection = Connection::as_admin(dir, &membership.master)?;
-        match timeout(REQUEST_TIMEOUT, connection.nodes().delete(&node.name, &DeleteParams::default())).await? {
-            Err(kube::Error::Api(status)) if status.code == 404 => {}
-            deleted => deleted.map(drop).context("cannot delete its Node")?,
+/// Takes a master out of its cluster, and returns the membership that it had. Fails if a cluster that works still needs it.
+async fn leave_for_purge(dir: &Path, say: &mut dyn FnMut(&str)) -> Result<Option<Membership>> {
+    match Membership::read(dir).await {
+        Ok(Some(membership)) => {
+            if let Err(error) = membership.end(&shutdown::on_signal()).await {
+                bail!(
+                    "{error:#}\nNothing was deleted. To purge this master although the cluster then stops, first run \
+                     `kontiki uninstall` without --purge."
+                );
+            }
+            say("This master has left its cluster.");
+            return Ok(Some(membership));
         }
+        Ok(None) => say("This was the only master of its cluster."),
+        Err(error) => say(&format!(
+            "warning: this master could not leave its cluster ({error:#}). If the others have a quorum, remove it with \
+             `kontiki master remove`, or install a new master at this address. If they have none, see `kontiki recover --help`."
+        )),
     }
+    Ok(None)
+}
+
+/// Takes a master, running or not, and the Node of its stopped agent out of the cluster.
+pub(super) async fn leave(dir: &Path, agent: Option<&AgentArgs>) -> Result<()> {
+    let Some(membership) = Membership::read(dir).await? else { return Ok(()) };
     membership.end(&shutdown::on_signal()).await?;
-    Ok(true)
+
+    if let Some(agent) = agent {
+        delete_node(&membership, agent).await;
+    }
+    Ok(())
+}
+
+/// Deletes the Node of a stopped agent whose master has left, and returns whether it has.
+async fn delete_node(membership: &Membership, agent: &AgentArgs) -> bool {
+    let Ok(Some(node)) = Node::load(&agent.dir) else { return false };
+    // The name of a revoked node may be another machine's now.
+    if kontiki_agent::is_revoked(&agent.dir, &node).await {
+        return false;
+    }
+
+    let deleted = membership.delete_node(&node.name).await;
+    deleted.inspect_err(|error| tracing::warn!("cannot delete the Node: {error:#}")).unwrap_or(false)
 }
 
 /// Deletes a directory's contents except for the entries named in `kept`, and the directory too if that is possible.
