@@ -270,3 +270,14 @@ fn two_members_both_vote_and_their_leader_can_leave() {
         put(&member(cluster, staying), "alone").await
     });
 }
+
+#[test]
+fn a_removal_just_after_another_voters_loss_is_refused() {
+    scenario(3, async |cluster, _| {
+        let store = member(cluster, leader(cluster)?);
+        cluster.crash(follower(cluster)?, Crash::Power);
+
+        assert_eq!(store.member_remove(follower(cluster)?).await, Err(store::Error::NotEnoughStartedMembers));
+        put(&store, "after").await
+    });
+}

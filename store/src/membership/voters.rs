@@ -1,5 +1,8 @@
 //! The leader's side of the [`planner`]: it describes the members, and carries out the plan.
 
+use std::{collections::BTreeSet, future::ready};
+
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use openraft::{ChangeMembers, rt::watch::WatchReceiver as _};
 
 use super::{
@@ -60,7 +63,22 @@ impl Cluster {
         Ok(planner::plan(&members).map(|plan| Change { plan, version }))
     }
 
+    /// Whether a majority of these members responds now. One that has failed a moment ago still counts as fit.
+    async fn has_live_majority(&self, voters: &BTreeSet<u64>) -> bool {
+        let replica = &self.replica;
+        let limit = replica.peers.latency.at_least(ALIVE / 2);
+        let responds = |id: u64| async move { id == replica.id() || replica.probe(id, limit).await.is_some() };
+
+        let majority = voters.len() / 2 + 1;
+        let responses = FuturesUnordered::from_iter(voters.iter().copied().map(responds));
+        responses.filter(|has_responded| ready(*has_responded)).take(majority).count().await == majority
+    }
+
     pub(super) async fn change_voters(&self, Change { plan, version }: Change) -> Result<(), Failure> {
+        // Once it has begun, nothing is committed without a majority of the new voters.
+        if !self.has_live_majority(&plan.voters).await {
+            return Err(Error::NotEnoughStartedMembers.into());
+        }
         self.change_if(version, ChangeMembers::ReplaceAllVoters(plan.voters.clone())).await?;
 
         for (id, reason) in plan.reasons {
