@@ -245,7 +245,7 @@ fn an_interrupted_rejoin_starts_the_master_again() {
     let (m1, m2) = original_and_copy("--shutdown-delay-duration 15s");
     m2.ok("kontiki backup take-over");
     let line = join_line(&m2, "10.0.0.2", "server");
-    let former = m1.pid("server");
+    let before = m1.pid("server");
 
     let said = steps(
         &m1,
@@ -259,7 +259,7 @@ fn an_interrupted_rejoin_starts_the_master_again() {
     );
 
     assert!(said.contains("interrupted") && said.contains("is started again"), "{said}");
-    assert_ne!(m1.pid("server"), former);
+    assert_ne!(m1.pid("server"), before);
     steps(&m1, "eventually kubectl get --raw /readyz");
 }
 
@@ -337,7 +337,13 @@ fn a_purge_spares_a_master_that_the_quorum_needs() {
     advises(&m2, "kontiki uninstall --purge", "Nothing was deleted");
     m2.ok("kubectl create configmap after");
 
-    m2.ok("kontiki uninstall; kontiki uninstall --purge");
+    // Without a quorum, nobody can say whether the cluster needs this master.
+    m2.ok("kontiki uninstall");
+    advises(&m2, "kontiki uninstall --purge", "add --force");
+    m2.ok(&without_pods("kontiki install server"));
+    steps(&m2, "eventually kubectl get configmap after");
+
+    assert!(m2.ok("kontiki uninstall --purge --force").contains("could not leave its cluster"));
     m2.ok(&format!("test ! -e {SERVER_DIR}"));
 }
 

@@ -63,6 +63,9 @@ pub(crate) struct UninstallArgs {
     /// Delete this machine's local volumes without asking [default: ask; without a terminal, keep them]
     #[arg(long, requires = "purge")]
     pub(crate) delete_volumes: bool,
+    /// Purge a master even if it cannot leave its cluster. The other masters may then lack a quorum for good
+    #[arg(long, requires = "purge")]
+    pub(crate) force: bool,
 }
 
 /// The flags of one subcommand, with their keys. A master has those of its node too.

@@ -1,6 +1,7 @@
 //! `kontiki uninstall`: stops the services and removes pods, mounts, links and rules. Data and configuration stay unless purged.
 //!
-//! Local volumes and a cluster's last keys cannot be made again, so a purge deletes them only after a flag or a confirmation.
+//! Local volumes, a cluster's last keys and a vote that a quorum needs cannot be made again, so a purge deletes them only after a flag
+//! or a confirmation.
 
 use std::{
     ffi::OsString,
@@ -53,7 +54,7 @@ pub(crate) async fn run(args: UninstallArgs, say: &mut dyn FnMut(&str)) -> Resul
     let may_delete_volumes = args.delete_volumes || (is_confirmed && !listed.is_empty());
 
     let has_left_earlier = args.purge && leaving::is_done(&server.dir);
-    let left = if args.purge && is_master { leave_for_purge(&server.dir, say).await? } else { None };
+    let left = if args.purge && is_master { leave_for_purge(&server.dir, args.force, say).await? } else { None };
     let keeps_keys = asks_for_keys && !is_confirmed && left.is_none();
 
     remove_node(&manager, &agent).await?;
@@ -232,26 +233,28 @@ pub(super) async fn remove_master(manager: &Manager, dir: &Path) -> Result<()> {
     files::remove_durably(&dir.join(STAMP))
 }
 
-/// Takes a master out of its cluster, and returns the membership that it had. Fails if a cluster that works still needs it.
-async fn leave_for_purge(dir: &Path, say: &mut dyn FnMut(&str)) -> Result<Option<Membership>> {
-    match Membership::read(dir).await {
-        Ok(Some(membership)) => {
-            if let Err(error) = membership.end(&shutdown::on_signal()).await {
-                bail!(
-                    "{error:#}\nNothing was deleted. To purge this master although the cluster then stops, first run \
-                     `kontiki uninstall` without --purge."
-                );
-            }
-            say("This master has left its cluster.");
-            return Ok(Some(membership));
-        }
+/// Takes a master out of its cluster, and returns the membership that it had. Fails if the other masters may still need it.
+async fn leave_for_purge(dir: &Path, is_forced: bool, say: &mut dyn FnMut(&str)) -> Result<Option<Membership>> {
+    let stop = shutdown::on_signal();
+    let left = stop.run_until_cancelled(Membership::read(dir)).await.context("interrupted: nothing was deleted")?;
+    let left = match left {
+        Ok(Some(membership)) => membership.end(&stop).await.map(|()| Some(membership)),
+        unchanged => unchanged,
+    };
+
+    match &left {
+        Ok(Some(_)) => say("This master has left its cluster."),
         Ok(None) => say("This was the only master of its cluster."),
-        Err(error) => say(&format!(
+        Err(error) if is_forced && !stop.is_cancelled() => say(&format!(
             "warning: this master could not leave its cluster ({error:#}). If the others have a quorum, remove it with \
              `kontiki master remove`, or install a new master at this address. If they have none, see `kontiki recover --help`."
         )),
+        Err(error) => bail!(
+            "{error:#}\nNothing was deleted, since the other masters may need this one. If the cluster is gone or may stop for \
+             good, add --force."
+        ),
     }
-    Ok(None)
+    Ok(left.unwrap_or_default())
 }
 
 /// Takes a master, running or not, and the Node of its stopped agent out of the cluster.
