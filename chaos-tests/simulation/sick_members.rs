@@ -332,6 +332,32 @@ fn writes_stop_only_briefly_under_two_sick_leaders_in_a_row() {
     });
 }
 
+/// Single requests get through, so the followers have to add up their waits. A takeover by the verdict alone comes later.
+#[test]
+fn a_leader_that_loses_a_third_of_its_packets_is_replaced_within_two_seconds() {
+    scenarios(3, &[LOSSY], async |cluster, _, flaw| {
+        // The followers learn what a healthy leader delivers.
+        Timeline::record(cluster, &cluster.places(), HEAVY_WRITE_BYTES, ms(2000)).await;
+        let sick = leader(cluster)?;
+        cluster.sicken(sick, Sickness::Links(flaw));
+        let seen = Timeline::record(cluster, &all_but(cluster, sick), WRITE_BYTES, GRACE).await;
+        let replaced = seen.first_time(|now| now.leader.is_some_and(|leader| leader != sick));
+        eprintln!("replaced at {replaced:?}");
+        seen.check(&[("another member leads soon", replaced.is_some_and(|at| at <= ms(2000)))])
+    });
+}
+
+#[test]
+fn a_follower_whose_writes_alone_have_stopped_withdraws_soon() {
+    scenarios(3, &[Flaw::BlackHole], async |cluster, rng, flaw| {
+        let follower = Follower.of(cluster, rng)?;
+        cluster.sicken(leader(cluster)?, Sickness::LinkTo(follower, flaw));
+        let seen = Timeline::record(cluster, &cluster.places(), WRITE_BYTES, GRACE).await;
+        let withdrew = seen.first_time(|now| now.withdrawn.keys().eq([&follower]));
+        seen.check(&[("it alone withdraws soon", withdrew.is_some_and(|at| at <= ms(1500)))])
+    });
+}
+
 /// Under load, nobody is ever blamed or withdrawn.
 async fn raises_no_alarm(cluster: &Cluster, bytes: usize, time: Duration, elections_max: u64) -> Result<(), String> {
     let seen = Timeline::record(cluster, &cluster.places(), bytes, time).await;

@@ -14,19 +14,12 @@ use crate::{
 #[test]
 fn a_sick_leader_stops_writes_for_at_most_two_seconds() {
     let faults = "sick-clock-days,sick-clock-hours,sick-cpu,sick-disk,sick-flap,sick-loss-10,sick-loss-30,sick-mtu,\
-                  sick-one-way,sick-slow-link";
-    let flags = format!("--faults {faults} --victim leader --interval 9s --for 210s --max-gap 2s");
+                  sick-one-way,sick-path-mtu,sick-slow-link";
+    let flags = format!("--faults {faults} --victim leader --interval 9s --for 231s --max-gap 2s");
 
     let said = passes(&in_a_cloud(), &flags, None);
 
     assert!(faults.split(',').all(|fault| said.contains(&format!("s  {fault} of "))), "{said}");
-}
-
-/// The quorum goes on writing, but a writer on the follower at the path's end waits for the verdict on the link.
-#[test]
-fn a_sick_path_costs_at_most_five_seconds() {
-    let said = passes(&in_a_cloud(), "--faults sick-path-mtu --victim leader --for 13s", None);
-    assert!(said.contains(" packets dropped"), "{said}");
 }
 
 #[test]

@@ -52,6 +52,8 @@ struct State {
     waited: Duration,
     /// The leader under which its writes have stopped, until there is a new one.
     stalled_under: Option<u64>,
+    /// Whether its writes have stopped, and those of the others go on.
+    is_cut_off: bool,
     overslept: Recent,
     /// When the last read began that succeeded.
     read: Option<Instant>,
@@ -181,7 +183,8 @@ impl Replica {
             return Some(Symptom::SlowDisk);
         }
         let limit = READ_EVERY + self.peers.latency.at_least(READ_MAX);
-        self.health.state.lock().read.is_none_or(|begun| begun.elapsed() > limit).then_some(Symptom::Behind)
+        let state = self.health.state.lock();
+        (state.is_cut_off || state.read.is_none_or(|begun| begun.elapsed() > limit)).then_some(Symptom::Behind)
     }
 }
 

@@ -74,7 +74,9 @@ impl Server {
                 if replica.shuns(sender) {
                     return Err(unavailable("the candidate is impaired"));
                 }
-                if replica.election.has_just_stood_first() {
+                // A candidate with a longer log refuses this member, so there is no vote to split.
+                let is_ahead = question.last_log_id.map(|id| id.index) > replica.wal.last().map(|last| last.index);
+                if replica.election.has_just_stood_first() && !is_ahead {
                     return Err(unavailable("this member stands for election itself"));
                 }
                 encode(&raft.pre_vote(question.into_request(None)).await.map_err(unavailable)?)?

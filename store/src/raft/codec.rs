@@ -28,7 +28,7 @@ const ENTRY_HEADER: usize = 8 + 8 + 1 + 4;
 #[derive(Serialize, Deserialize)]
 pub(crate) struct VoteMessage {
     pub(crate) vote: Vote,
-    last_log_id: Option<LogId>,
+    pub(crate) last_log_id: Option<LogId>,
     /// The candidate is the leader's successor, and need not wait for the leader's lease.
     leadership_transfer: bool,
 }

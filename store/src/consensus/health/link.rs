@@ -157,6 +157,16 @@ impl Link {
         self.waiting.get(&Traffic::Bulk).map_or_default(Instant::elapsed)
     }
 
+    /// Whether something that has been awaited for so long is later than the distance explains.
+    pub(super) fn is_overdue(&self, wait: Duration) -> bool {
+        wait > LATE + self.distance() * 6
+    }
+
+    /// Whether a probe on either connection is overdue at this moment.
+    pub(super) fn is_late(&self) -> bool {
+        self.waiting.values().any(|sent| self.is_overdue(sent.elapsed()))
+    }
+
     /// For how long small messages have passed while a large one has not. That may have needed a new connection first.
     fn stuck_for(&self) -> Option<Duration> {
         let contact = self.heard_within(SILENT)?;

@@ -6,20 +6,42 @@ use std::{collections::VecDeque, time::Duration};
 
 use tokio::time::Instant;
 
-/// Writes have stopped when they wait this much longer than distance and disks explain. Throughput is measured over the same time.
+/// Writes have stopped when they wait this much longer than distance and disks explain, or the leader is late for this long.
+/// Throughput is measured over the same time.
 pub(super) const STALLED: Duration = Duration::from_millis(750);
+/// The time over which lateness is added up.
+const SPAN: Duration = Duration::from_millis(1500);
 /// Throughput has collapsed at this fraction of its peak.
 const COLLAPSE: f64 = 0.25;
 /// How fast the peak of throughput, and the longest gap, are forgotten.
 const HALF_LIFE: Duration = Duration::from_mins(1);
+
+/// What a follower finds at one look.
+pub(super) struct Look {
+    /// The time that it meant to rest before. A member that was held up itself cannot tell who was late.
+    pub(super) rest: Duration,
+    /// The age of its oldest request to the leader.
+    pub(super) oldest_request: Duration,
+    /// Whether the leader is late, while a quorum without it is not.
+    pub(super) is_leader_late: bool,
+    /// The size of its log.
+    pub(super) log_bytes: u64,
+}
+
+/// What has happened between two looks.
+struct Interval {
+    ended: Instant,
+    gained_bytes: u32,
+    late: Duration,
+}
 
 /// What a follower remembers between two looks.
 #[derive(Default)]
 pub(super) struct Stall {
     /// How long this member has been awake and waiting for the leader.
     waited: Duration,
-    /// The bytes that the log has gained at each look within [`STALLED`].
-    received: VecDeque<(Instant, u32)>,
+    /// Those within [`SPAN`].
+    intervals: VecDeque<Interval>,
     log_bytes: Option<u64>,
     /// The most bytes within [`STALLED`], fading.
     peak: f64,
@@ -30,39 +52,55 @@ pub(super) struct Stall {
 }
 
 impl Stall {
-    /// Takes the age of the oldest request to the leader, the time that this member meant to rest, and the size of its log.
-    pub(super) fn look(&mut self, oldest_request: Duration, rest: Duration, log_bytes: u64) {
-        // A member that was held up itself cannot tell who was late.
-        self.waited = oldest_request.min(self.waited + rest);
+    pub(super) fn look(&mut self, look: &Look) {
+        self.waited = look.oldest_request.min(self.waited + look.rest);
 
-        let gained = log_bytes.saturating_sub(self.log_bytes.replace(log_bytes).unwrap_or(log_bytes));
-        self.received.retain(|(at, _)| at.elapsed() < STALLED);
-        self.received.push_back((Instant::now(), gained.try_into().unwrap_or(u32::MAX)));
+        let bytes_before = self.log_bytes.replace(look.log_bytes).unwrap_or(look.log_bytes);
+        let gained_bytes = look.log_bytes.saturating_sub(bytes_before).try_into().unwrap_or(u32::MAX);
+        let late = if look.is_leader_late { look.rest } else { Duration::ZERO };
+        self.intervals.retain(|interval| interval.ended.elapsed() < SPAN);
+        self.intervals.push_back(Interval { ended: Instant::now(), gained_bytes, late });
 
-        let fading = 0.5_f64.powf(rest.div_duration_f64(HALF_LIFE));
+        let fading = 0.5_f64.powf(look.rest.div_duration_f64(HALF_LIFE));
         self.peak = self.throughput().max(self.peak * fading);
 
         self.longest_gap = self.longest_gap.mul_f64(fading);
-        if gained > 0 {
+        if gained_bytes > 0 {
             self.longest_gap = self.longest_gap.max(std::mem::take(&mut self.gap));
         } else {
-            self.gap = oldest_request.min(self.gap + rest);
+            self.gap = look.oldest_request.min(self.gap + look.rest);
         }
     }
 
-    /// The gaps under one leader excuse nothing under the next.
-    pub(super) fn forget_gaps(&mut self) {
+    /// The gaps and the lateness under one leader say nothing of the next.
+    pub(super) fn forget_leader(&mut self) {
         self.gap = Duration::ZERO;
         self.longest_gap = Duration::ZERO;
+        self.intervals.iter_mut().for_each(|interval| interval.late = Duration::ZERO);
     }
 
     fn throughput(&self) -> f64 {
-        self.received.iter().map(|(_, bytes)| f64::from(*bytes)).sum()
+        let recent = self.intervals.iter().filter(|interval| interval.ended.elapsed() < STALLED);
+        recent.map(|interval| f64::from(interval.gained_bytes)).sum()
     }
 
-    /// `explained` is the wait that a healthy leader would cause.
-    pub(super) fn has_stopped(&self, explained: Duration) -> bool {
-        self.waited >= STALLED + explained + self.longest_gap.min(STALLED) && self.throughput() <= self.peak * COLLAPSE
+    fn has_collapsed(&self) -> bool {
+        self.throughput() <= self.peak * COLLAPSE
+    }
+
+    /// For how much of the last [`SPAN`] the leader has been late.
+    pub(super) fn lateness(&self) -> Duration {
+        self.intervals.iter().map(|interval| interval.late).sum()
+    }
+
+    /// Whether one request has waited for too long. `excused` is the wait that a healthy leader would cause.
+    pub(super) fn is_blocked(&self, excused: Duration) -> bool {
+        self.waited >= STALLED + excused + self.longest_gap.min(STALLED) && self.has_collapsed()
+    }
+
+    /// A lossy or congested link lets a response through now and then, so no single wait has to be long.
+    pub(super) fn has_stopped(&self, excused: Duration) -> bool {
+        self.is_blocked(excused) || self.lateness() >= STALLED && self.has_collapsed()
     }
 }
 
@@ -72,13 +110,19 @@ mod tests {
 
     const REST: Duration = Duration::from_millis(50);
 
-    /// Looks for so many milliseconds, while the oldest request has this age and each look finds so many new bytes.
-    async fn observe(stall: &mut Stall, millis: u64, age_millis: u64, bytes: u64) -> bool {
+    /// Looks for so many milliseconds, and finds the same each time: the oldest request's age, a late leader, and new bytes.
+    async fn observe_late(stall: &mut Stall, millis: u64, age_millis: u64, is_leader_late: bool, bytes: u64) -> bool {
         for _ in 0..millis / 50 {
             tokio::time::sleep(REST).await;
-            stall.look(Duration::from_millis(age_millis), REST, stall.log_bytes.unwrap_or(0) + bytes);
+            let oldest_request = Duration::from_millis(age_millis);
+            let log_bytes = stall.log_bytes.unwrap_or(0) + bytes;
+            stall.look(&Look { rest: REST, oldest_request, is_leader_late, log_bytes });
         }
         stall.has_stopped(Duration::ZERO)
+    }
+
+    async fn observe(stall: &mut Stall, millis: u64, age_millis: u64, bytes: u64) -> bool {
+        observe_late(stall, millis, age_millis, false, bytes).await
     }
 
     #[tokio::test(start_paused = true)]
@@ -105,5 +149,23 @@ mod tests {
         let mut stall = Stall::default();
         assert!(!observe(&mut stall, 700, 9000, 0).await);
         assert!(observe(&mut stall, 50, 9000, 0).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn short_delays_add_up_until_the_leader_changes() {
+        let mut stall = Stall::default();
+        for _ in 0..10 {
+            assert!(!observe_late(&mut stall, 200, 200, true, 0).await, "a third of the time is too little");
+            observe(&mut stall, 400, 0, 0).await;
+        }
+
+        for _ in 0..3 {
+            observe_late(&mut stall, 300, 300, true, 0).await;
+            observe(&mut stall, 100, 0, 0).await;
+        }
+        assert!(stall.has_stopped(Duration::ZERO) && !stall.is_blocked(Duration::ZERO));
+
+        stall.forget_leader();
+        assert!(!stall.has_stopped(Duration::ZERO));
     }
 }

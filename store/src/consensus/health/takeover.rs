@@ -8,12 +8,12 @@
 use std::{sync::Weak, time::Duration};
 
 use futures_util::future::join_all;
-use openraft::{raft::TransferLeaderRequest, rt::watch::WatchReceiver as _};
-use tokio::time::Instant;
+use openraft::{ServerState, raft::TransferLeaderRequest, rt::watch::WatchReceiver as _};
+use tokio::time::{Instant, sleep};
 
 use super::{
     link::{Link, WINDOW},
-    stall::Stall,
+    stall::{Look, Stall},
     verdict::Symptom,
 };
 use crate::{consensus::replica::Replica, raft::type_config::Vote};
@@ -23,6 +23,10 @@ const TICK: Duration = Duration::from_millis(200);
 const WAITING_TICK: Duration = Duration::from_millis(50);
 /// The next in order waits this long for the one before.
 const HEAD_START: Duration = Duration::from_millis(300);
+/// How long a follower that has stood waits for votes, beyond what distance and disks explain, before it stands once more.
+const VOTES_WAIT: Duration = Duration::from_millis(150);
+/// A follower whose writes alone are blocked sends its clients away this much later, since a takeover may be about to happen.
+const ALONE: Duration = Duration::from_millis(300);
 /// A bad link may yet turn out to be a bad follower, for which the leader need not change.
 const LINK_WAIT: Duration = Duration::from_millis(1200);
 /// How long a new leader is kept although writes have stopped, or although it is impaired. Each further leader that does no
@@ -51,6 +55,17 @@ impl Replica {
         if committed > self.applied.last().index { probe } else { probe.max(self.proposals.oldest_age()) }
     }
 
+    /// Whether a heartbeat or a probe's response is overdue from the leader, and from no member of a quorum without it.
+    fn is_leader_late(&self, leader: u64) -> bool {
+        let voters: Vec<u64> = self.raft.voter_ids().collect();
+        let silence = self.election.silence().saturating_sub(self.timing().heartbeat);
+        let state = self.health.state.lock();
+
+        let is_late = state.links.get(&leader).is_some_and(|link| link.is_late() || link.is_overdue(silence));
+        let others = voters.iter().filter(|id| **id != leader).filter_map(|id| state.links.get(id));
+        is_late && others.filter(|link| !link.is_late()).count() + 1 > voters.len() / 2
+    }
+
     /// The wait that the distance to the leader and this member's own disk explain. The disk may be shared.
     fn explained_wait(&self, leader: u64) -> Duration {
         let flushes = self.flushes();
@@ -69,6 +84,14 @@ impl Replica {
         state.own.stalled_in == Some(term) && others.count() + 1 > voters.len() / 2
     }
 
+    /// Whether a quorum without this member responds, and reports no stop of its writes.
+    fn has_working_quorum(&self, term: u64) -> bool {
+        let voters: Vec<u64> = self.raft.voter_ids().collect();
+        let state = self.health.state.lock();
+        let works = |link: &&Link| link.responds() && link.report().is_some_and(|it| it.stalled_in != Some(term));
+        voters.iter().filter_map(|id| state.links.get(id)).filter(works).count() > voters.len() / 2
+    }
+
     /// Whether so many followers have a longer log that the others are no quorum. A sick leader's entries arrive unevenly.
     async fn is_outlogged(&self, leader: u64) -> bool {
         let voters: Vec<u64> = self.raft.voter_ids().collect();
@@ -80,6 +103,22 @@ impl Replica {
         let longer = probes.iter().flatten().filter(|probed| probed.report.last_index > own).count();
         let supporters = voters.len().saturating_sub(longer + 1);
         longer > 0 && supporters <= voters.len() / 2
+    }
+
+    /// Stands against the leader with this vote. `None` if Raft has stopped.
+    async fn take_over(&self, vote: Vote) -> Option<()> {
+        let leader = vote.leader_id.voted_for;
+        let standing = self.raft.handle_transfer_leader(TransferLeaderRequest::new(vote, self.id(), None));
+        self.peers.latency.clock.clone().scope(standing).await.ok()?.ok();
+
+        // An entry that arrives at the last moment can make two followers stand in one term. The election timer would resolve that
+        // late, since the sick leader's round trips have lengthened it.
+        sleep(VOTES_WAIT + self.explained_wait(leader)).await;
+        let is_candidate = || self.raft.server_metrics().borrow_watched().state == ServerState::Candidate;
+        if is_candidate() && !self.is_outlogged(leader).await && is_candidate() {
+            self.raft.trigger().elect(true).await.ok()?;
+        }
+        Some(())
     }
 }
 
@@ -168,24 +207,34 @@ pub(crate) async fn run(replica: Weak<Replica>) {
         }
         let previous = latest.take_if(|tenure| tenure.vote != vote);
         if previous.is_some() {
-            stall.forget_gaps();
+            stall.forget_leader();
         }
         let tenure = latest.get_or_insert_with(|| Tenure::after(previous, vote));
 
         let leader = vote.leader_id.voted_for;
         let waited = if leader == replica.id() { Duration::ZERO } else { replica.wait_for(leader) };
-        stall.look(waited.min(tenure.began.elapsed()), rest, replica.wal.retained_bytes());
-        rest = if waited > WAITING_TICK || tenure.due.is_some() { WAITING_TICK } else { TICK };
-        let has_stopped = !waited.is_zero() && stall.has_stopped(replica.explained_wait(leader));
-        replica.health.note_wait(waited, has_stopped.then_some(vote));
+        stall.look(&Look {
+            rest,
+            oldest_request: waited.min(tenure.began.elapsed()),
+            is_leader_late: replica.is_leader_late(leader),
+            log_bytes: replica.wal.retained_bytes(),
+        });
+        let suspicion = waited.max(stall.lateness());
+        rest = if suspicion > WAITING_TICK || tenure.due.is_some() { WAITING_TICK } else { TICK };
+
+        let explained = replica.explained_wait(leader);
+        let has_stopped = stall.has_stopped(explained);
+        replica.health.note_wait(suspicion, has_stopped.then_some(vote));
+        let is_cut_off = stall.is_blocked(explained + ALONE) && replica.has_working_quorum(vote.leader_id.term);
+        replica.health.state.lock().is_cut_off = is_cut_off;
+
         let Some(turn) = tenure.turn(&replica) else { continue };
         if turn == Turn::First && replica.is_outlogged(leader).await {
             continue;
         }
 
         tracing::warn!(leader = format!("{leader:016x}"), has_stopped, "the leader is impaired; taking over");
-        let standing = replica.raft.handle_transfer_leader(TransferLeaderRequest::new(vote, replica.id(), None));
-        if replica.peers.latency.clock.clone().scope(standing).await.is_err() {
+        if replica.take_over(vote).await.is_none() {
             return;
         }
     }

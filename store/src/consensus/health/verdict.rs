@@ -24,7 +24,7 @@ pub enum Symptom {
     Stuck,
     /// Its disk stalls, while another member's is fast.
     SlowDisk,
-    /// It cannot serve a linearizable read in time.
+    /// It cannot serve a linearizable read in time, or only its own writes have stopped.
     Behind,
 }
 
