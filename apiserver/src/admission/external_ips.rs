@@ -26,7 +26,7 @@ use crate::{
     registry::storage::{object_of, part_of},
 };
 
-const NODE_PORTS: [(Port<'static>, &str); 3] =
+pub(super) const NODE_PORTS: [(Port<'static>, &str); 3] =
     [(("TCP", 22), "SSH"), (("TCP", 10250), "the node agent"), (("UDP", 8472), "the pod network")];
 
 /// A protocol and a port.
@@ -129,12 +129,16 @@ fn check_ranges(change: &Change<'_>, findings: &mut Findings<'_>) -> Result<()> 
     Ok(())
 }
 
-fn check_machines(change: &Change<'_>, findings: &mut Findings<'_>) -> Result<()> {
+/// Where the members of the store and this API server listen.
+pub(super) fn master_sockets(change: &Change<'_>) -> Vec<SocketAddr> {
     let members = change.storage.store().members();
     let urls = members.iter().flat_map(|member| member.peer_urls.iter().chain(&member.client_urls));
     let own = SocketAddr::new(change.config.advertise_address, change.config.port);
-    let sockets: Vec<SocketAddr> =
-        urls.filter_map(|url| url.strip_prefix("https://")?.parse().ok()).chain([own]).collect();
+    urls.filter_map(|url| url.strip_prefix("https://")?.parse().ok()).chain([own]).collect()
+}
+
+fn check_machines(change: &Change<'_>, findings: &mut Findings<'_>) -> Result<()> {
+    let sockets = master_sockets(change);
     let mut machines: Vec<IpAddr> = sockets.iter().map(SocketAddr::ip).collect();
     let mut nodes: BTreeMap<String, Vec<IpAddr>> = BTreeMap::new();
     for node in change.storage.lookup_all("", "nodes", "")? {
@@ -172,7 +176,7 @@ fn check_machines(change: &Change<'_>, findings: &mut Findings<'_>) -> Result<()
 }
 
 /// A node uses two ports for its keys, and two for relayed traffic.
-fn wireguard_ports(first: u16) -> impl Iterator<Item = Port<'static>> {
+pub(super) fn wireguard_ports(first: u16) -> impl Iterator<Item = Port<'static>> {
     (0..4).map(move |offset: i64| ("UDP", i64::from(first) + offset))
 }
 

@@ -25,9 +25,11 @@ use apimachinery::{
 };
 
 use crate::{error::Result, registry::allocator};
+use reserved_ports::Reserved;
 
 mod families;
 pub(super) mod ranges;
+mod reserved_ports;
 
 /// Random picks before the range is walked through.
 const PICKS: usize = 64;
@@ -45,8 +47,15 @@ pub(super) fn admit(change: &Change<'_>, service: &mut Object) -> Result<()> {
     if !external {
         addresses(change, service)?;
     }
-    ports(change, service, !external)?;
-    health_check_port(change, service)
+
+    let reserved = if has_node_ports(Service::of(&*service)) { reserved_ports::all(change)? } else { Reserved::new() };
+    ports(change, service, &reserved)?;
+    health_check_port(change, service, &reserved)
+}
+
+/// Whether the Service's type is one whose node ports are open.
+fn has_node_ports(service: Service<'_>) -> bool {
+    matches!(service.spec().type_(), "NodePort" | "LoadBalancer")
 }
 
 /// Gives the Service one address of each family it wants.
@@ -148,17 +157,19 @@ fn check(change: &Change<'_>, service: &Object, ips: &[String]) -> Result<()> {
 }
 
 /// Gives every port that needs one a node port, and takes away those that are no longer needed.
-fn ports(change: &Change<'_>, service: &mut Object, internal: bool) -> Result<()> {
+fn ports(change: &Change<'_>, service: &mut Object, reserved: &Reserved) -> Result<()> {
     let spec = Service::of(&*service).spec();
     let kind = spec.type_();
     let allocate = spec.allocate_load_balancer_node_ports().unwrap_or(true);
-    let wanted = internal && (kind == "NodePort" || (kind == "LoadBalancer" && allocate));
-    let keeps = internal && matches!(kind, "NodePort" | "LoadBalancer");
+    let wanted = kind == "NodePort" || (kind == "LoadBalancer" && allocate);
+    let keeps = has_node_ports(Service::of(&*service));
     let view = change.storage.view();
     let mut used = node_ports(Service::of(&*service));
     // They go with the type that had them. If the client names a new one as well, that is a mistake.
     let old = Service::of(change.old);
-    let drops = !keeps && matches!(old.spec().type_(), "NodePort" | "LoadBalancer") && used.is_subset(&node_ports(old));
+    let drops = !keeps && has_node_ports(old) && used.is_subset(&node_ports(old));
+    // A port stays with its Service when the range changes.
+    let held = if has_node_ports(old) { node_ports(old) } else { BTreeSet::new() };
     // In a new Service, the protocols of one port share a node port.
     let chosen = spec.ports().iter().rev().filter(|port| port.node_port() != 0);
     let mut by_port: BTreeMap<i64, i64> = chosen.map(|port| (port.port(), port.node_port())).collect();
@@ -171,11 +182,11 @@ fn ports(change: &Change<'_>, service: &mut Object, internal: bool) -> Result<()
             let taken = |port: &i64| used.contains(port) || view.get(allocator::node_port(*port).as_bytes()).is_some();
             let full = || Status::internal("failed to allocate a nodePort: range is full");
             let shared = by_port.get(&port.view().port()).copied().filter(|_| change.old.is_none());
-            number = shared.or_else(|| free_port(change, taken)).ok_or_else(full)?;
+            number = shared.or_else(|| free_port(change, reserved, taken)).ok_or_else(full)?;
             by_port.insert(port.view().port(), number);
         }
-        if keeps {
-            check_port(change, number, &list.index(at).field("nodePort"), &mut errors);
+        if keeps && !held.contains(&number) {
+            check_port(change, reserved, number, &list.index(at).field("nodePort"), &mut errors);
         }
         used.insert(number);
         match number {
@@ -191,43 +202,53 @@ fn node_ports(service: Service<'_>) -> BTreeSet<i64> {
 }
 
 /// Gives a Service the port at which a load balancer asks nodes whether they have pods of it.
-fn health_check_port(change: &Change<'_>, service: &mut Object) -> Result<()> {
+fn health_check_port(change: &Change<'_>, service: &mut Object, reserved: &Reserved) -> Result<()> {
     if !needs_health_check(service) {
         return Ok(());
     }
     let port = |service: &Object| Service::of(service).spec().health_check_node_port();
+    let held = change.old.filter(|old| needs_health_check(old)).map_or_default(port);
     let mut number = port(service);
     if number == 0 {
-        number = change.old.filter(|old| needs_health_check(old)).map_or_default(port);
+        number = held;
     }
     if number == 0 {
         let view = change.storage.view();
         let own = node_ports(Service::of(&*service));
         let taken = |port: &i64| own.contains(port) || view.get(allocator::node_port(*port).as_bytes()).is_some();
-        number = free_port(change, taken).unwrap_or_default();
+        number = free_port(change, reserved, taken).unwrap_or_default();
     }
     Service::edit(&mut *service).spec().health_check_node_port().set(number);
     let mut errors = Errors::default();
-    check_port(change, number, &Path::SPEC.field("healthCheckNodePort"), &mut errors);
+    if number != held {
+        check_port(change, reserved, number, &Path::SPEC.field("healthCheckNodePort"), &mut errors);
+    }
     change.refuse_invalid(service, &errors)
 }
 
-/// Ports a client chose must be in the range; 0 is none.
-fn check_port(change: &Change<'_>, number: i64, path: &Path<'_>, errors: &mut Errors) {
+/// Ports a client chose must be in the range, and not reserved; 0 is none.
+fn check_port(change: &Change<'_>, reserved: &Reserved, number: i64, path: &Path<'_>, errors: &mut Errors) {
+    if number == 0 {
+        return;
+    }
+
     let range = &change.config.node_ports;
-    if number != 0 && !u16::try_from(number).is_ok_and(|number| range.contains(&number)) {
+    if !u16::try_from(number).is_ok_and(|number| range.contains(&number)) {
         let (first, last) = (range.start(), range.end());
         let detail = format!("provided port is not in the valid range. The range of valid ports is {first}-{last}");
         errors.invalid(path, Value::text(number), detail);
+    } else if let Some(user) = reserved.get(&number) {
+        errors.invalid(path, Value::text(number), format!("provided port is used by {user}: choose another port"));
     }
 }
 
-fn free_port(change: &Change<'_>, taken: impl Fn(&i64) -> bool) -> Option<i64> {
+fn free_port(change: &Change<'_>, reserved: &Reserved, taken: impl Fn(&i64) -> bool) -> Option<i64> {
     let ports = &change.config.node_ports;
     let range = u128::from(*ports.start())..u128::from(*ports.end()) + 1;
     let band = static_band(range.end.saturating_sub(range.start), 32, 128);
     let dynamic_start = range.start + band;
-    first_free(change, range, dynamic_start, |port| i64::try_from(port).ok().filter(|port| !taken(port)))
+    let is_free = |port: &i64| !reserved.contains_key(port) && !taken(port);
+    first_free(change, range, dynamic_start, |port| i64::try_from(port).ok().filter(is_free))
 }
 
 #[cfg(test)]

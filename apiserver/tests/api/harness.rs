@@ -164,6 +164,12 @@ impl Fixture {
         Self::over(self.store.clone(), tempfile::tempdir().unwrap(), RuntimeConfig::default(), options).await
     }
 
+    /// Stops this server, and starts one with another range of node ports.
+    pub(crate) async fn with_node_ports(&self, range: std::ops::RangeInclusive<u16>) -> Self {
+        self.server.shutdown().await;
+        Self::adjusted(self.store.clone(), tempfile::tempdir().unwrap(), |config| config.node_ports = range).await
+    }
+
     async fn over(store: Store, dir: TempDir, runtime_config: RuntimeConfig, admission: AdmissionOptions) -> Self {
         Self::within(Env::real(), store, dir, runtime_config, admission).await
     }
@@ -175,8 +181,17 @@ impl Fixture {
         runtime_config: RuntimeConfig,
         admission: AdmissionOptions,
     ) -> Self {
+        let adjust = |config: &mut Config| {
+            config.env = env;
+            config.runtime_config = runtime_config;
+            config.admission = admission;
+        };
+        Self::adjusted(store, dir, adjust).await
+    }
+
+    async fn adjusted(store: Store, dir: TempDir, adjust: impl FnOnce(&mut Config)) -> Self {
         let port = free_address().port();
-        let config = Config {
+        let mut config = Config {
             member_id: store.status().member_id,
             name: "one".into(),
             advertise_address: [127, 0, 0, 1].into(),
@@ -190,11 +205,12 @@ impl Fixture {
             cluster_ca: "the authority".into(),
             unreachable_toleration_seconds: Config::UNREACHABLE_TOLERATION_SECONDS,
             retention: Config::RETENTION,
-            runtime_config,
-            admission,
-            env,
+            runtime_config: RuntimeConfig::default(),
+            admission: AdmissionOptions::default(),
+            env: Env::real(),
             dialer: Arc::new(Echo),
         };
+        adjust(&mut config);
         let server = apiserver::router(store.clone(), config).unwrap();
         let fixture = Self { server, store, dir, port };
         testing::eventually(SOON, async || {

@@ -53,6 +53,55 @@ async fn node_ports_come_and_go_with_the_type() {
     api.post(SERVICES, &other).await.expect(201);
 }
 
+fn at_node_port(name: &str, kind: &str, port: u16) -> Value {
+    let mut service = service(name, json!({ "type": kind }));
+    service["spec"]["ports"][0]["nodePort"] = port.into();
+    service
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_keeps_its_node_ports_when_the_range_is_narrowed() {
+    let api = Fixture::start().await;
+    let mut old = at_node_port("old", "LoadBalancer", 32000);
+    old["spec"]["externalTrafficPolicy"] = "Local".into();
+    old["spec"]["healthCheckNodePort"] = 32001.into();
+    api.post(SERVICES, &old).await.expect(201);
+
+    let api = api.with_node_ports(30000..=30099).await;
+    let path = format!("{SERVICES}/old");
+    let added =
+        json!({ "spec": { "ports": [{ "name": "a", "port": 80, "nodePort": 32000 }, { "name": "b", "port": 81 }] } });
+    let spec = api.merge(&path, &added).await.expect(200)["spec"].take();
+    assert_eq!([&spec["ports"][0]["nodePort"], &spec["healthCheckNodePort"]], [32000, 32001]);
+    assert!((30016..=30099).contains(&spec["ports"][1]["nodePort"].as_i64().unwrap()), "{spec}");
+
+    let moved = json!({ "spec": { "ports": [{ "port": 80, "nodePort": 32002 }] } });
+    assert!(api.merge(&path, &moved).await.refusal(422).contains("30000-30099"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wide_range_leaves_the_machines_their_own_ports() {
+    let first = Fixture::start().await;
+    let api = first.with_node_ports(1..=65535).await;
+    api.post(SERVICES, &at_node_port("broker", "NodePort", 1883)).await.expect(201);
+    for (port, user) in [(22, "SSH"), (443, "Ingress"), (api.port, "masters"), (10250, "agent"), (51833, "WireGuard")] {
+        let message = api.post(SERVICES, &at_node_port("taker", "NodePort", port)).await.refusal(422);
+        assert!(message.contains(user), "{message}");
+    }
+
+    // Nothing checks the node port of this type, so the Service must not keep it as another type.
+    let mut alias = at_node_port("alias", "ExternalName", 22);
+    alias["spec"]["externalName"] = "example.com".into();
+    api.post(SERVICES, &alias).await.expect(201);
+    let opened = json!({ "spec": { "type": "NodePort", "externalName": null } });
+    assert!(api.merge(&format!("{SERVICES}/alias"), &opened).await.refusal(422).contains("SSH"));
+
+    let api = api.with_node_ports(22..=23).await;
+    let drawn = api.post(SERVICES, &service("drawn", json!({ "type": "NodePort" }))).await.expect(201);
+    assert_eq!(drawn["spec"]["ports"][0]["nodePort"], 23);
+    api.post(SERVICES, &service("none-left", json!({ "type": "NodePort" }))).await.refusal(500);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_update_that_keeps_the_type_keeps_the_node_ports() {
     let api = Fixture::start().await;

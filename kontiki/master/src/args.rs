@@ -19,6 +19,7 @@ use kontiki_pki::identity::Ports;
 
 pub(crate) use self::auth_and_audit::{AuditArgs, AuthenticationArgs};
 pub use self::backups::{BackupArgs, BucketArgs, SavedFlags};
+pub(crate) use self::node_ports::NodePortArgs;
 pub(crate) use self::webhooks::ReviewWebhookArgs;
 use crate::{scheduler_config::SchedulerConfig, snapshot_schedule::Schedule};
 
@@ -26,6 +27,7 @@ mod acme;
 mod auth_and_audit;
 mod backups;
 mod memory;
+mod node_ports;
 mod webhooks;
 
 const CLIENT_PORT: u16 = 2379;
@@ -97,6 +99,8 @@ pub struct ServerArgs {
     /// The cluster's DNS domain; used only with --init
     #[arg(long, default_value = CLUSTER_DOMAIN)]
     pub(crate) cluster_domain: String,
+    #[command(flatten)]
+    pub(crate) node_ports: NodePortArgs,
     /// Free addresses in the nodes' subnet for Services of type LoadBalancer, as FIRST-LAST or CIDR; give every master the same
     #[arg(long, value_name = "RANGE,...")]
     pub load_balancer_pool: Vec<controllers::load_balancer::Pool>,

@@ -75,7 +75,7 @@ impl Assembly<'_> {
             port: master.ports.api,
             service_cidrs: ranges::services(&master.settings)?,
             resolvers: self.resolvers.clone(),
-            node_ports: apiserver::Config::NODE_PORTS,
+            node_ports: args.node_ports.range.clone(),
             issuer: format!("https://kubernetes.default.svc.{}", master.settings.cluster_domain),
             token_keys: keys.token_keys()?,
             master_key,

@@ -28,7 +28,7 @@ use tokio::net::TcpListener;
 
 use super::etcd;
 use crate::{
-    args::{AuditArgs, AuthenticationArgs, ReviewWebhookArgs},
+    args::{AuditArgs, AuthenticationArgs, NodePortArgs, ReviewWebhookArgs},
     components,
 };
 
@@ -65,6 +65,8 @@ pub struct KubeApiserverArgs {
     service_account_key_file: Option<PathBuf>,
     #[arg(long, value_delimiter = ',', default_value = "10.0.0.0/24", action = clap::ArgAction::Set)]
     service_cluster_ip_range: Vec<Cidr>,
+    #[command(flatten)]
+    node_ports: NodePortArgs,
     #[arg(long, value_parser = ["true"], num_args = 0..=1)]
     allow_privileged: Option<String>,
     #[arg(long, value_delimiter = ',')]
@@ -166,7 +168,7 @@ fn api_server(args: &KubeApiserverArgs, store: &Store, keys: &Keys, client_ca: S
         port: args.secure_port,
         service_cidrs: args.service_cluster_ip_range.clone(),
         resolvers: Vec::new(),
-        node_ports: apiserver::Config::NODE_PORTS,
+        node_ports: args.node_ports.range.clone(),
         issuer: args.service_account_issuer.clone(),
         token_keys: keys.token_keys()?,
         // As with kube-apiserver, whoever can read the directory can read the tests' Secrets.

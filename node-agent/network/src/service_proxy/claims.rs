@@ -162,7 +162,8 @@ impl Claims {
             frontend.protocol == Protocol::TCP && self.reserved.contains(&(frontend.address, frontend.port));
         let is_barred = is_reserved || self.holds((Role::ClusterIp, frontend.address));
         let wins = match claim {
-            Claim::Address | Claim::NodePort => true,
+            Claim::Address => true,
+            Claim::NodePort => !is_reserved,
             Claim::LoadBalancer => !is_barred,
             Claim::External => {
                 !is_barred
@@ -240,6 +241,16 @@ mod tests {
             let theirs = claims.settled().filter(|(_, backends)| backends.claim == Claim::External).count();
             assert_eq!((theirs == 1, claims.settled().count()), (taken, 2 + theirs), "{at:?}");
         }
+    }
+
+    #[test]
+    fn a_node_port_does_not_capture_the_api_of_a_master_on_the_node() {
+        const NODE: [u8; 4] = [192, 168, 77, 1];
+        let mut claims = Claims::default();
+        claims.reserve([(IpAddr::from(NODE), 7443)].into());
+        claims.add(&key("a"), &service(None, (NODE, 7443), Claim::NodePort, 1));
+        claims.add(&key("b"), &service(None, (NODE, 7444), Claim::NodePort, 2));
+        assert_eq!(Vec::from_iter(claims.settled().map(|(at, _)| at.port)), [7444]);
     }
 
     #[test]
