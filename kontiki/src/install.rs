@@ -37,12 +37,14 @@ mod restore;
 mod services;
 pub(crate) mod shared_flags;
 pub(crate) mod tie_breaker;
+mod unattended;
 pub(crate) mod uninstall;
 
 use plan::Plan;
 use proxies::Proxies;
 use readiness::{Exited, Lack};
 use services::Manager;
+use unattended::Unattended;
 
 const LOCK: &str = "/run/lock/kontiki-install.lock";
 const CONFIG_DIR: &str = "/etc/kontiki";
@@ -51,9 +53,10 @@ const MODULES: &str = "/etc/modules-load.d/kontiki.conf";
 const STAMP: &str = "installed";
 
 /// Installs what is missing, restarts what has changed, and waits until it is ready.
-pub(crate) async fn run(args: InstallArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
+pub(crate) async fn run(mut args: InstallArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     let _lock = lock()?;
     let manager = Manager::of_this_machine()?;
+    let unattended = Unattended::prepare(&mut args, say).await?;
     let replace_nodes = args.restore.as_ref().and_then(|restore| restore.replace_nodes);
     let (mut plan, restored_files) = restore::plan(args, say).await?;
     let previous_proxies = Proxies::stored();
@@ -93,6 +96,9 @@ pub(crate) async fn run(args: InstallArgs, say: &mut dyn FnMut(&str)) -> Result<
         write(kontiki_host::config_file::PATH, &plan.final_text(), 0o600)?;
     }
     backups::export_key(&plan).await?;
+    if let Some((unattended, server)) = unattended.as_ref().zip(plan.server.as_ref()) {
+        unattended.admit_others(server, say).await?;
+    }
     output::finish(&plan, &manager, say).await?;
     let Some(server) = &plan.server else { return Ok(()) };
     if let Some(count) = replace_nodes {

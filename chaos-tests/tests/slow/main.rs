@@ -46,6 +46,7 @@ mod sick_machines;
 mod slow_links;
 mod stack;
 mod tie_breaker;
+mod unattended;
 mod upgrade;
 mod upgrade_command;
 mod volume_pauses;

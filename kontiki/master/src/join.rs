@@ -25,6 +25,7 @@ use kontiki_pki::{
         Credentials, MASTER_PATH, MasterRequest, MasterResponse, NAME_PATH, NODE_PATH, RENEWAL_PATH, SharedKeys,
         TRUST_PATH,
         preview::{self, Preview, Roster},
+        secret::{self, Proof},
         token::{Role, Token},
     },
     keys::Keys,
@@ -75,6 +76,7 @@ pub(crate) fn routes(service: Arc<JoinService>) -> Router {
         .route(NODE_PATH, post(node))
         .route(NAME_PATH, post(name))
         .route(preview::PATH, post(preview))
+        .route(secret::PATH, post(proof))
         .route(RENEWAL_PATH, post(renewal))
         .route(TRUST_PATH, post(trust))
         .layer(Extension(Arc::new(RevokedNodes::default())))
@@ -121,6 +123,11 @@ async fn preview(
         anyhow::Ok(Preview { ranges: Ranges::of(&service.settings), masters, addresses, roster })
     };
     answer_or_defer(describe.await)
+}
+
+async fn proof(State(service): State<Arc<JoinService>>, body: Bytes) -> Response {
+    // The local replica responds, so that a master without a quorum still shows that its cluster exists.
+    answer(decode(&body).map(|secret::Request { id }| Proof::stored(&service.store.view(), &id)))
 }
 
 async fn name(State(service): State<Arc<JoinService>>, body: Bytes) -> Response {

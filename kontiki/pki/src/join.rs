@@ -13,6 +13,7 @@ use crate::{certificates::AuthorityPairs, identity::Settings, keys::Rotation, ti
 
 pub mod client;
 pub mod preview;
+pub mod secret;
 pub mod token;
 
 /// Where masters are admitted.

@@ -1,6 +1,6 @@
 //! Flags of `kontiki install` and `kontiki uninstall`. Those of `install` are the services' own, collected as settings.
 
-use std::path::PathBuf;
+use std::{path::PathBuf, time::Duration};
 
 use clap::{
     Arg, ArgMatches, Args, Command, FromArgMatches, Id, ValueHint, builder::Resettable, error::ErrorKind,
@@ -17,6 +17,22 @@ pub(crate) struct InstallArgs {
     pub(crate) given: Config,
     pub(crate) restore: Option<RestoreArgs>,
     pub(crate) key: KeyArgs,
+    pub(crate) secrets: SecretArgs,
+}
+
+/// The flags with which machines install unattended. They are no settings, so they are never stored.
+#[derive(Args, Clone, Default)]
+#[command(about = None, long_about = None, next_help_heading = "Installing unattended")]
+pub(crate) struct SecretArgs {
+    /// A secret from `openssl rand -hex 32`, or @FILE, in place of a token. --join lists all masters; the first creates the cluster
+    #[arg(long, env = "KONTIKI_SECRET", hide_env_values = true)]
+    pub(super) secret: Option<String>,
+    /// Another secret, or @FILE, that admits only nodes; they then do not need --secret
+    #[arg(long, value_name = "SECRET", env = "KONTIKI_AGENT_SECRET", hide_env_values = true)]
+    pub(super) agent_secret: Option<String>,
+    /// With a secret: how long to wait for the other masters [default: 15m]
+    #[arg(long, value_name = "DURATION", env = "KONTIKI_JOIN_TIMEOUT", value_parser = kontiki_host::flags::long_duration)]
+    pub(super) join_timeout: Option<Duration>,
 }
 
 /// The flag of `kontiki install server` that exports the recovery key.
@@ -100,8 +116,12 @@ impl Args for InstallArgs {
     fn augment_args(command: Command) -> Command {
         let subcommand = |service: Service, about: &'static str| {
             let command = Command::new(service.name()).args(flags(service).into_iter().map(|(_, flag)| flag));
-            if service == Service::Server { RestoreArgs::augment_args(KeyArgs::augment_args(command)) } else { command }
-                .about(about)
+            let command = if service == Service::Server {
+                RestoreArgs::augment_args(KeyArgs::augment_args(command))
+            } else {
+                command
+            };
+            SecretArgs::augment_args(command).about(about)
         };
         command
             .subcommand_required(true)
@@ -137,7 +157,7 @@ impl FromArgMatches for InstallArgs {
         let restores = service == Service::Server && matches.contains_id("url");
         let restore = restores.then(|| RestoreArgs::from_arg_matches(matches)).transpose()?;
         let key = if service == Service::Server { KeyArgs::from_arg_matches(matches)? } else { KeyArgs::default() };
-        Ok(Self { service, given, restore, key })
+        Ok(Self { service, given, restore, key, secrets: SecretArgs::from_arg_matches(matches)? })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

@@ -188,7 +188,13 @@ mod tests {
     fn plan(service: Service, given: &[(&str, &str)], file: &[(&str, &str)]) -> Result<Plan> {
         let file = settings(file);
         Plan::with(
-            InstallArgs { service, given: settings(given), restore: None, key: Default::default() },
+            InstallArgs {
+                service,
+                given: settings(given),
+                restore: None,
+                key: Default::default(),
+                secrets: Default::default(),
+            },
             Some((file.to_text(""), file)),
         )
     }

@@ -12,7 +12,10 @@ use hyper::{Request, body::Bytes};
 use kontiki_host::release;
 use rustls::{
     CertificateError, ClientConfig, Error, RootCertStore,
-    client::{WebPkiServerVerifier, danger::ServerCertVerifier as _},
+    client::{
+        WebPkiServerVerifier,
+        danger::{ServerCertVerified, ServerCertVerifier as _},
+    },
     pki_types::ServerName,
 };
 use serde::{Serialize, de::DeserializeOwned};
@@ -44,7 +47,7 @@ pub async fn post<T: DeserializeOwned>(url: &str, path: &str, token: &Token, req
     authority(url)?;
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        let error = match attempt(url, path, token, request).await {
+        let error = match attempt(url, path, Some(token), request).await {
             Ok(Answer::Admitted(response)) => return Ok(response),
             Ok(Answer::Refused(reason)) => return Err(Refused { url: url.to_owned(), reason }.into()),
             Err(error) => error,
@@ -87,7 +90,7 @@ enum Answer<T> {
 async fn attempt<T: DeserializeOwned>(
     url: &str,
     path: &str,
-    token: &Token,
+    token: Option<&Token>,
     request: &impl Serialize,
 ) -> Result<Answer<T>> {
     let attempt = async {
@@ -121,7 +124,7 @@ async fn attempt<T: DeserializeOwned>(
 
 /// Checks that a master of the token's cluster responds at `url`, and returns the address from which this machine reaches it.
 pub async fn probe(url: &str, token: &Token) -> Result<IpAddr> {
-    let connected = tokio::time::timeout(ATTEMPT_TIMEOUT, connect(url, token)).await;
+    let connected = tokio::time::timeout(ATTEMPT_TIMEOUT, connect(url, Some(token))).await;
     let (_, stream) =
         connected.map_err(|_| anyhow!("{url} did not respond within {ATTEMPT_TIMEOUT:?}: {UNREACHABLE}"))??;
     Ok(stream.get_ref().0.local_addr()?.ip())
@@ -129,24 +132,24 @@ pub async fn probe(url: &str, token: &Token) -> Result<IpAddr> {
 
 /// The address at which a master of the token's cluster responds to `url`.
 pub async fn locate(url: &str, token: &Token) -> Result<SocketAddr> {
-    let (_, stream) = connect(url, token).await?;
+    let (_, stream) = connect(url, Some(token)).await?;
     Ok(stream.get_ref().0.peer_addr()?)
 }
 
 /// Fails if the node of a new master could not have this name. Whatever else is wrong is left to the join itself.
 pub async fn check_node_name(url: &str, token: &Token, name: &str) -> Result<()> {
     let request = NameRequest { token: token.to_string(), name: name.to_owned() };
-    match post_once::<Option<String>>(url, NAME_PATH, token, &request).await.ok().flatten() {
+    match post_once::<Option<String>>(url, NAME_PATH, Some(token), &request).await.ok().flatten() {
         Some(reason) => Err(Refused { url: url.to_owned(), reason }.into()),
         None => Ok(()),
     }
 }
 
-/// One attempt of [`post`].
+/// One attempt of [`post`]. Without a token, any server is accepted: the request must be public, and the response needs a proof.
 pub(super) async fn post_once<T: DeserializeOwned>(
     url: &str,
     path: &str,
-    token: &Token,
+    token: Option<&Token>,
     request: &impl Serialize,
 ) -> Result<T> {
     match attempt(url, path, token, request).await? {
@@ -155,8 +158,8 @@ pub(super) async fn post_once<T: DeserializeOwned>(
     }
 }
 
-/// The URL's host, and a verified connection to it.
-async fn connect(url: &str, token: &Token) -> Result<(String, TlsStream<TcpStream>)> {
+/// The URL's host, and a connection to it, which is verified if there is a token.
+async fn connect(url: &str, token: Option<&Token>) -> Result<(String, TlsStream<TcpStream>)> {
     let (host, address) = authority(url)?;
     let tcp = TcpStream::connect(&address).await;
     let tcp = tcp.map_err(|error| anyhow!("no master responds at {address} ({error}): {UNREACHABLE}"))?;
@@ -182,7 +185,7 @@ async fn connect(url: &str, token: &Token) -> Result<(String, TlsStream<TcpStrea
 }
 
 /// Host and address of an `https` URL.
-fn authority(url: &str) -> Result<(String, String)> {
+pub fn authority(url: &str) -> Result<(String, String)> {
     let uri: http::Uri =
         url.parse().with_context(|| format!("{url} is not a URL: the format is https://<master>:6443"))?;
     let host = uri.host().filter(|_| uri.scheme_str() == Some("https"));
@@ -190,11 +193,12 @@ fn authority(url: &str) -> Result<(String, String)> {
     Ok((host.trim_matches(['[', ']']).to_owned(), format!("{host}:{}", uri.port_u16().unwrap_or(6443))))
 }
 
-fn tls(token: &Token) -> Result<ClientConfig> {
-    let wanted = token.authority_hash.clone();
+fn tls(token: Option<&Token>) -> Result<ClientConfig> {
+    let wanted = token.map(|token| token.authority_hash.clone());
     // It accepts a chain that contains, and leads to, the authority whose key has this hash.
     let verifier = tls_provider::server_verifier(Box::new(move |leaf, chain, name, now| {
-        let pinned = chain.iter().find(|cert| authority_hash(cert).is_ok_and(|hash| hash == wanted));
+        let Some(wanted) = &wanted else { return Ok(ServerCertVerified::assertion()) };
+        let pinned = chain.iter().find(|cert| authority_hash(cert).is_ok_and(|hash| hash == *wanted));
         let authority = pinned.ok_or(Error::InvalidCertificate(CertificateError::UnknownIssuer))?;
         let mut roots = RootCertStore::empty();
         roots.add(authority.clone().into_owned())?;

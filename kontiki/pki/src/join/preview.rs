@@ -60,7 +60,7 @@ pub struct NoRoster(anyhow::Error);
 /// The roster of the cluster at `url`, after one request. `None` from a master of 0.5.0.
 pub async fn roster(url: &str, token: &Token, role: Role) -> Result<Option<Roster>, NoRoster> {
     let request = Request { token: token.to_string(), role };
-    let preview: Preview = client::post_once(url, PATH, token, &request).await.map_err(NoRoster)?;
+    let preview: Preview = client::post_once(url, PATH, Some(token), &request).await.map_err(NoRoster)?;
     Ok(preview.roster)
 }
 

@@ -18,6 +18,7 @@ use x509_parser::{
     pem::{Pem, parse_x509_pem},
 };
 
+use super::secret::Proof;
 use crate::{
     keys::Keys,
     random::random,
@@ -77,7 +78,7 @@ pub struct Token {
     pub(crate) authority_hash: String,
     /// Names the record.
     pub id: String,
-    secret: String,
+    pub(super) secret: String,
 }
 
 /// A token as the store keeps it.
@@ -91,18 +92,24 @@ pub struct Record {
     pub expires: u64,
     /// How many more machines may join with it.
     pub uses_left: u32,
+    /// Only for a token that is derived from a chosen secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proof: Option<Proof>,
 }
 
 impl Token {
     /// A new token for the cluster with this authority, and its record.
     pub fn generate(authority_pem: &str, role: Role, expires: u64, uses: u32) -> Result<(Self, Record)> {
-        let (_, pem) = parse_x509_pem(authority_pem.as_bytes()).context("the CA certificate is not PEM")?;
-        let authority_hash = authority_hash(&pem.contents)?;
+        let authority_hash = authority_hash_of_pem(authority_pem)?;
         let id = URL_SAFE_NO_PAD.encode(random::<6>()?);
         let secret = URL_SAFE_NO_PAD.encode(random::<24>()?);
         let token = Self { authority_hash, id, secret };
-        let record = Record { secret_hash: hash(token.secret.as_bytes()), role, expires, uses_left: uses };
+        let record = token.record(role, expires, uses);
         Ok((token, record))
+    }
+
+    pub(super) fn record(&self, role: Role, expires: u64, uses: u32) -> Record {
+        Record { secret_hash: hash(self.secret.as_bytes()), role, expires, uses_left: uses, proof: None }
     }
 
     /// A new token that expires in `hours`, and the write that stores its record.
@@ -112,8 +119,7 @@ impl Token {
 
     /// The same for the cluster whose API servers have certificates of this CA (PEM).
     pub fn pinning(authority: &str, role: Role, hours: u32, uses: u32) -> Result<(Self, RequestOp)> {
-        let expires = apimachinery::clock::since_epoch().as_secs() + u64::from(hours) * 3600;
-        let (token, record) = Self::generate(authority, role, expires, uses)?;
+        let (token, record) = Self::generate(authority, role, expiry(hours), uses)?;
         let put = records::put(&format!("{TOKENS}{}", token.id), serde_json::to_vec(&record)?);
         Ok((token, put))
     }
@@ -171,7 +177,10 @@ impl FromStr for Token {
     fn from_str(text: &str) -> Result<Self> {
         let parts: Vec<&str> = text.trim().split('.').collect();
         let [PREFIX, authority_hash, id, secret] = parts[..] else {
-            bail!("not a join token: the format is {PREFIX}.<hash>.<id>.<secret>, as `kontiki token create` prints it");
+            bail!(
+                "not a join token: the format is {PREFIX}.<hash>.<id>.<secret>, as `kontiki token create` prints it. \
+                 Give a secret of your own to `kontiki install` with --secret"
+            );
         };
         let well_formed =
             |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b));
@@ -189,6 +198,16 @@ pub(crate) fn authority_hash(certificate: &[u8]) -> Result<String> {
     Ok(hash(certificate.public_key().raw))
 }
 
+pub(super) fn authority_hash_of_pem(certificate: &str) -> Result<String> {
+    let (_, pem) = parse_x509_pem(certificate.as_bytes()).context("the CA certificate is not PEM")?;
+    authority_hash(&pem.contents)
+}
+
+/// The Unix time that is `hours` from now.
+pub(super) fn expiry(hours: u32) -> u64 {
+    apimachinery::clock::since_epoch().as_secs() + u64::from(hours) * 3600
+}
+
 /// SHA-256, in URL-safe base64.
 pub fn hash(bytes: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(digest(&SHA256, bytes))
@@ -196,12 +215,17 @@ pub fn hash(bytes: &[u8]) -> String {
 
 /// A token given as text, or as `@FILE`.
 pub fn from_flag(given: &str) -> Result<Token> {
+    flag_text(given)?.parse()
+}
+
+/// A flag's value, or the text of the file that `@FILE` names.
+pub(super) fn flag_text(given: &str) -> Result<String> {
     match given.strip_prefix('@') {
         Some(path) => {
             let text = std::fs::File::open(path).and_then(|file| apimachinery::text::read(file, 1));
-            text.with_context(|| format!("cannot read the token file {path}"))?.parse()
+            text.with_context(|| format!("cannot read the token file {path}"))
         }
-        None => given.parse(),
+        None => Ok(given.to_owned()),
     }
 }
 
