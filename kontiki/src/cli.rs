@@ -48,6 +48,7 @@ use crate::install::args::{InstallArgs, UninstallArgs};
 mod colour;
 mod examples;
 mod help;
+mod k3s;
 mod log;
 mod manual;
 mod monitoring;
@@ -225,7 +226,7 @@ pub fn main() -> ExitCode {
 /// Exits after a usage error, or after printing the help or the version.
 fn parse(mut line: Vec<OsString>) -> Cli {
     let mut program = help::in_groups(examples::attach(Cli::command()));
-    let mut matches = program.try_get_matches_from_mut(&line).unwrap_or_else(|error| error.exit());
+    let mut matches = program.try_get_matches_from_mut(&line).unwrap_or_else(|error| k3s::explain(error, &line).exit());
     if lacks_cluster(&matches) {
         line.extend(["--dir".into(), clusters::current().into_os_string()]);
         matches = program.try_get_matches_from_mut(line).unwrap_or_else(|error| error.exit());
