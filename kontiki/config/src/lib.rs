@@ -232,17 +232,7 @@ fn unknown_key<'a>(key: &str, known: impl Iterator<Item = &'a String>) -> String
     let nearest = known.map(|name| (strsim::levenshtein(plain.trim_start_matches('-'), name), name)).min();
     let advice = match nearest {
         _ if key == "dir" => "write \"server-dir\" or \"agent-dir\"".to_owned(),
-        _ if key == "kube-apiserver-arg" => {
-            "write each flag as a key of its own, such as `enable-admission-plugins: [DenyServiceExternalIPs]`"
-                .to_owned()
-        }
-        _ if key == "kubelet-arg" => {
-            "write each flag as a key of its own, such as `cloud-provider: external` or `max-pods: 50`".to_owned()
-        }
-        _ if key == "disable-cloud-controller" => {
-            "none is built in, so remove the key; to run your own, write `cloud-provider: external` and `disable: [servicelb]`"
-                .to_owned()
-        }
+        _ if let Some(refusal) = kontiki_access::k3s_switches::refusal(key) => refusal,
         Some((0..=2, name)) => format!("did you mean {name:?}?"),
         _ => "the keys are the flags of `kontiki server --help` and `kontiki agent --help`".to_owned(),
     };
@@ -403,7 +393,7 @@ mod tests {
         for (text, complaint) in [
             ("node-labels: [a=b]", "unknown key \"node-labels\": did you mean \"node-label\"?"),
             ("TLS_SAN: a", "did you mean \"tls-san\"?"),
-            ("flannel-iface: eth1", "kontiki agent --help"),
+            ("no-such-thing: eth1", "kontiki agent --help"),
             ("flannel-backend: vxlan", "--pod-routing=vxlan"),
             ("dir: /data", "server-dir"),
             ("kubelet-arg: [cloud-provider=external]", "such as `cloud-provider: external`"),
