@@ -29,6 +29,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 const MASTER_HOURS: u32 = 1;
 const NODE_HOURS: u32 = 24;
 const NODE_USES: u32 = 100;
+const HAS_CLUSTER: &str = "This machine stays in the cluster that it has";
 
 /// What the first master needs to admit the other machines.
 pub(super) struct Unattended {
@@ -54,7 +55,7 @@ impl Unattended {
         let (masters, plan) = take_masters(args)?;
         let Some(server) = plan.server.as_ref() else {
             if plan.dir(Service::Agent)?.join("node.json").exists() {
-                say("This machine has joined already, so the secret is not used");
+                say(HAS_CLUSTER);
             } else {
                 masters.meet(Part::Node, &node_secret, limit, say).await?.apply(args);
             }
@@ -68,7 +69,7 @@ impl Unattended {
         let part = masters.part_of(&[own.as_slice(), server.external_address.as_slice()].concat(), server)?;
 
         if Master::load(&server.dir)?.is_some() {
-            say("This machine has joined already, so the secret is not used");
+            say(HAS_CLUSTER);
         } else {
             masters.meet(part, &master_secret, limit, say).await?.apply(args);
             // The others have listed this address, which need not be that of the default route.
@@ -109,7 +110,7 @@ impl Unattended {
             (&self.node_secret, Role::Node, NODE_HOURS, NODE_USES),
         ] {
             changes.push(secret.register(authority, role, hours, uses)?);
-            report.push_str(&format!("\n  {} admits {uses} of the role {role} within {hours} h", secret.id(role)));
+            report.push_str(&format!("\n  {}: role {role}, {uses} uses within {hours} h", secret.id(role)));
         }
         admin.write(changes).await.context("the other machines cannot join yet: repeat this command")?;
         say(&format!("The secrets are now these join tokens:{report}"));

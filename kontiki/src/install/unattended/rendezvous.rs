@@ -58,7 +58,7 @@ impl Masters {
     pub(super) fn parse(list: &str) -> Result<Self> {
         let mut addresses = Vec::new();
         for url in list.split(',').map(str::trim) {
-            let address = client::authority(url)?.1.parse();
+            let address = client::authority(url)?.1.parse::<SocketAddr>();
             let address = address.with_context(|| format!("with a secret, --join takes IP addresses, not {url:?}"))?;
             ensure!(!addresses.contains(&address), "--join lists {address} twice: remove one");
             ensure!(

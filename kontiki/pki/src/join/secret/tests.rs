@@ -4,6 +4,7 @@ use std::{net::Ipv4Addr, sync::Arc};
 
 use parking_lot::Mutex;
 use serde_json::json;
+use store::etcdserverpb::request_op;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpListener,
@@ -25,7 +26,15 @@ fn secret(text: &str) -> Secret {
 }
 
 fn proof(text: &str, authority: &Authority) -> Proof {
-    secret(text).proof(&token::authority_hash_of_pem(authority.cert()).expect("a CA"))
+    registered(text, authority).proof.expect("a proof")
+}
+
+/// The record that the first master stores.
+fn registered(text: &str, authority: &Authority) -> Record {
+    let write = secret(text).register(authority.cert(), Role::Master, 1, 2).expect("a CA");
+    let Some(request_op::Request::RequestPut(put)) = write.request else { panic!("it is no put") };
+    assert!(put.key.ends_with(secret(text).id(Role::Master).as_bytes()));
+    serde_json::from_slice(&put.value).expect("a record")
 }
 
 /// A TLS server that responds to every request with one proof.
@@ -81,6 +90,7 @@ async fn the_right_proof_yields_a_token_that_pins_the_cluster() {
     let token = secret(OURS).token_at(&server.url, Role::Master).await.unwrap();
 
     assert!(token.pins_one_of(authority.cert()) && !token.to_string().contains(OURS));
+    token.check(&registered(OURS, &authority), Role::Master, token::expiry(0)).unwrap();
     client::probe(&server.url, &token).await.unwrap();
     server.assert_has_only_the_id();
 }
