@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use apimachinery::view::{View as _, core::v1::Node};
+use apimachinery::view::core::v1::Node;
 use kontiki_api::node_network::{DEFAULT_PORT, RECORD, Record};
 
 use crate::{
