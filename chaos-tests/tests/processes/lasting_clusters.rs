@@ -40,6 +40,7 @@ fn a_published_application_keeps_its_data_through_a_stop_and_returns_to_a_saved_
     page_becomes("saved");
     nodes_pull_from_this_machines_loopback(&cluster);
 
+    kubectl.ok("config use-context kontiki-m1");
     cluster.kontiki("stop", &[]);
     assert_eq!(traces(&cluster.tag(), &cluster.dir()), [format!("folder: {}", cluster.dir().display())]);
     cluster.kontiki("save", &["first"]);
@@ -47,6 +48,8 @@ fn a_published_application_keeps_its_data_through_a_stop_and_returns_to_a_saved_
     holder.wait().expect("it ends with its input");
     cluster.kontiki("up", &[]);
     page_becomes("saved");
+    assert_eq!(kubectl.ok("config current-context").trim(), "kontiki-m1");
+    kubectl.ok("config use-context kontiki");
 
     // This is what an interrupted stop leaves.
     fs::write(cluster.dir().join("stopping"), "").expect("a file");

@@ -151,9 +151,11 @@ pub fn masters(kubeconfig: &Kubeconfig, stop: CancellationToken) -> Result<Maste
     Ok(Masters::start(addresses, tls, stop))
 }
 
-/// The loopback address that the current context points at.
+/// The proxy's address in a local cluster's kubeconfig. The current context is the user's choice, and may lead elsewhere.
 pub fn local_address(kubeconfig: &Kubeconfig) -> Result<SocketAddr> {
-    socket_address(&kubeconfig.access(None)?.server)
+    let entry = kubeconfig.clusters.iter().find(|entry| entry.name == "kontiki");
+    let entry = entry.context("the kubeconfig lacks the cluster \"kontiki\": delete the file, and run `kontiki up`")?;
+    socket_address(&entry.cluster.server)
 }
 
 fn socket_address(url: &str) -> Result<SocketAddr> {
@@ -176,6 +178,23 @@ fn hex_id(text: &str) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_proxy_keeps_its_address_whichever_context_is_current() {
+        let mut kubeconfig = Kubeconfig::for_cluster(&client::kubeconfig::Parts {
+            name: "kontiki",
+            authority_pem: b"ca",
+            certificate_pem: b"certificate",
+            key_pem: b"key",
+            proxy_port: 20_001,
+            credential: ("kontiki", &[]),
+            masters: &[("m1".to_owned(), "https://10.213.0.11:6443".to_owned())],
+        });
+        for context in ["kontiki", "kontiki-m1", ""] {
+            kubeconfig.current_context = context.to_owned();
+            assert_eq!(local_address(&kubeconfig).unwrap().to_string(), "127.0.0.1:20001", "{context}");
+        }
+    }
 
     #[test]
     fn an_id_is_no_path() {
