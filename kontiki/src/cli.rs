@@ -94,9 +94,9 @@ enum Command {
     Image(image::ImageArgs),
     /// Create, list and delete the tokens that let machines join
     Token(TokenArgs),
-    /// Print a kubeconfig with a new client certificate; run it on a master
+    /// Print a kubeconfig with a new client certificate
     Kubeconfig(KubeconfigArgs),
-    /// Revoke certificates on every master; run it on a master
+    /// Revoke certificates on every master
     Revoke(RevokeArgs),
     /// Replace a key of the running cluster; run it on a master
     Rotate(RotateArgs),

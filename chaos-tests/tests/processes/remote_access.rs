@@ -11,6 +11,7 @@ use chaos_tests::{cluster::TIMEOUT, command::Said};
 use serde_json::Value;
 use testing::eventually_blocking;
 
+mod administration;
 mod site;
 
 use site::{IPV4, IPV6, Site};
@@ -29,6 +30,8 @@ fn a_laptop_reaches_the_cluster_whichever_master_fails() {
 
     the_commands_work_through_a_kubeconfig(&site);
     a_user_has_only_what_is_granted(&site);
+    administration::daily_work_needs_no_login_and_is_audited(&site);
+    administration::only_an_administrator_may_do_it(&site);
     everything_moves_when_the_leader_is_killed(&mut site);
     let leader = the_address_moves_when_the_leader_is_cut_off(&site);
 
@@ -38,6 +41,7 @@ fn a_laptop_reaches_the_cluster_whichever_master_fails() {
     let status = site.laptop("kontiki status --kubeconfig admin.yaml");
     fails_with(&status, "a majority of the masters is needed");
     assert_eq!(status.out.matches("silent").count(), 2, "{status:?}");
+    site.ok("kontiki backup list --kubeconfig admin.yaml");
 }
 
 #[test]
@@ -152,6 +156,10 @@ fn everything_moves_when_the_leader_is_killed(site: &mut Site) {
         site.ok(&format!("kubectl --kubeconfig {file}.yaml get configmap kept"));
     }
     site.ok("kubectl --kubeconfig alice.yaml get --raw /version");
+    site.eventually("kontiki token list --kubeconfig admin.yaml");
+    let on_the_stopped = site.on(leader, "kontiki backup key && kontiki backup list");
+    assert!(on_the_stopped.success, "{}", on_the_stopped.err);
+    administration::a_masters_own_kubeconfig_needs_no_server(site, leader);
     only_another_holds_the_address(site, leader);
     let status = site.ok("kontiki status --kubeconfig admin.yaml");
     assert!(status.contains(&format!("Restart: wait; m{leader} does not respond")), "{status}");

@@ -18,7 +18,7 @@ use proto::etcdserverpb::{RangeRequest, RequestOp, TxnRequest, kv_client::KvClie
 use store::mvccpb::KeyValue;
 use tonic::transport::Channel;
 
-use crate::{cluster::Cluster, etcd};
+use crate::{api_access::ApiAccess, cluster::Cluster, etcd};
 
 /// A request may have to wait for an election.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -178,13 +178,22 @@ impl Admin {
     /// A client certificate for the API, valid even if its user's earlier ones were revoked.
     pub async fn issue(&self, leaf: &Leaf) -> Result<Pair> {
         let pair = self.client_authority()?.issue(leaf)?;
-        self.exempt(pair).await
+        self.exempt(&pair.cert).await?;
+        Ok(pair)
     }
 
-    /// The same for a user with any groups and lifetime.
-    pub async fn issue_user(&self, name: &str, groups: &[String], lifetime: Duration) -> Result<Pair> {
-        let pair = self.client_authority()?.issue_user(name, groups, lifetime)?;
-        self.exempt(pair).await
+    /// Access to the masters' API as an administrator of this name, with a new certificate that no revocation covers.
+    pub async fn api_access(&self, user: &str) -> Result<ApiAccess> {
+        let pair = self.issue(&Leaf { common_name: user.into(), lasting: true, ..identity::administrator() }).await?;
+        let own = (self.via.master.address, self.via.master.ports.api).into();
+        let addresses = records::api_addresses(&self.range(records::all(records::MASTERS)).await?, own)?;
+        Ok(ApiAccess {
+            servers: addresses.iter().map(|address| format!("https://{address}")).collect(),
+            authority: self.keys().cluster_bundle(),
+            identity: Some(pair),
+            token: None,
+            plugin: None,
+        })
     }
 
     /// Creates a join token and stores its record.
@@ -202,16 +211,16 @@ impl Admin {
         self.write(vec![records::put(&format!("{}{name}", revocation::NODES), record.encode())]).await
     }
 
-    fn client_authority(&self) -> Result<Authority> {
+    pub(crate) fn client_authority(&self) -> Result<Authority> {
         Authority::from_pair(self.keys().for_clients().cluster.clone())
     }
 
-    async fn exempt(&self, pair: Pair) -> Result<Pair> {
-        let certificate = kontiki_pki::certificate(&pair.cert)?;
+    pub(crate) async fn exempt(&self, pem: &str) -> Result<()> {
+        let certificate = kontiki_pki::certificate(pem)?;
         for _ in 0..RACES_MAX {
-            let Some(row) = self.get(&revocation::name_row(&certificate.name)).await? else { return Ok(pair) };
+            let Some(row) = self.get(&revocation::name_row(&certificate.name)).await? else { return Ok(()) };
             if self.txn(records::exempt(&certificate, &row)?).await? {
-                return Ok(pair);
+                return Ok(());
             }
         }
         bail!("many certificates are being issued for this user at once: try again")

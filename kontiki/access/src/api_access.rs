@@ -26,7 +26,7 @@ pub use transport::Transport;
 /// For TCP and TLS together: the kernel of a paused master still accepts connections.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
-const JSON_BYTES_MAX: usize = 1 << 20;
+const JSON_BYTES_MAX: usize = 16 << 20;
 
 /// How to reach the API of one cluster.
 #[derive(Clone)]
@@ -197,7 +197,8 @@ fn explain(error: anyhow::Error) -> anyhow::Error {
     }
 }
 
-async fn json<T: DeserializeOwned>(response: Response<Incoming>) -> Result<T> {
+/// Decodes the body of a response.
+pub async fn json<T: DeserializeOwned>(response: Response<Incoming>) -> Result<T> {
     let body = timeout(RESPONSE_TIMEOUT, Limited::new(response.into_body(), JSON_BYTES_MAX).collect()).await?;
     let body = body.map_err(|error| anyhow!("cannot read the response: {error}"))?.to_bytes();
     // serde_json's own parser refuses some objects that the API accepts.

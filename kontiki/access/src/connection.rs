@@ -75,7 +75,8 @@ impl Connection {
     /// is for another kind of cluster or cannot be read gives way to the next.
     pub fn find(args: &TargetArgs) -> Result<Self> {
         if args.kubeconfig.is_some() || args.context.is_some() {
-            let is_flag = |dir: &PathBuf| std::env::var_os("KONTIKI_DIR").is_none_or(|it| it != dir.as_os_str());
+            let inherited = ["KONTIKI_DIR", "KONTIKI_SERVER_DIR"].map(|name| std::env::var_os(name).map(PathBuf::from));
+            let is_flag = |dir: &PathBuf| !inherited.iter().flatten().any(|it| it == dir);
             ensure!(!args.dir.as_ref().is_some_and(is_flag), "give either --dir, or --kubeconfig and --context");
             return Self::of_kubeconfig(&args.kubeconfig_files(), args.context.as_deref());
         }

@@ -14,6 +14,7 @@ pub mod kubeconfig;
 pub mod leaving;
 pub mod master_events;
 pub mod objects;
+pub mod operation;
 pub mod output;
 pub mod peers;
 pub mod proxy_cache;

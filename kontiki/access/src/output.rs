@@ -3,7 +3,7 @@
 use anyhow::Result;
 use clap::{Args, ValueEnum};
 use rustix::fs::{FileType, Mode};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// How a report is printed.
 #[derive(ValueEnum, Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,7 +35,7 @@ impl OutputArgs {
 }
 
 /// A list. It is an object in JSON, so that it can get further fields.
-#[derive(Serialize)]
+#[derive(Serialize, Deserialize)]
 pub struct List<T> {
     /// What is listed.
     pub items: Vec<T>,

@@ -8,6 +8,12 @@ pub const MEMBERS_PATH: &str = "/kontiki/v1/store/members";
 pub const SNAPSHOT_PATH: &str = "/kontiki/v1/store/snapshot";
 /// `POST` makes a backup, and returns the encrypted file.
 pub const BACKUP_PATH: &str = "/kontiki/v1/store/backup";
+/// `POST` lists the backups at the master's `--backup-to`, or else its own.
+pub const BACKUP_LIST_PATH: &str = "/kontiki/v1/backups/list";
+/// `POST` returns the cluster's recovery key.
+pub const BACKUP_KEY_PATH: &str = "/kontiki/v1/backups/key";
+/// `POST` below this carries out an `Operation`.
+pub const OPERATIONS_PATH: &str = "/kontiki/v1/admin/";
 /// `POST` makes a restored copy the successor of its original.
 pub const TAKE_OVER_PATH: &str = "/kontiki/v1/backups/take-over";
 /// `POST` adds another cluster's recovery key, for its backups of volumes. `DELETE` removes all such keys.

@@ -11,35 +11,36 @@ use clap::{Args, Subcommand};
 use http::Method;
 use kontiki_access::{
     admin::{Admin, MasterDir},
-    backup_record::{KEY_EXPORTED, MASTERS, Place, REQUESTS, Record, row},
+    backup_record::{KEY_EXPORTED, Place, Record},
     connection::{Connection, TargetArgs},
+    operation::{
+        Operation,
+        backups::{Outcome, report},
+    },
     output::{self, OutputArgs},
-    routes::{RECOVERY_KEYS_PATH, TAKE_OVER_PATH},
+    routes::{BACKUP_KEY_PATH, BACKUP_LIST_PATH, RECOVERY_KEYS_PATH, TAKE_OVER_PATH},
 };
 use kontiki_backup::{
     key::RecoveryKey,
     location::{Access, Location},
 };
 use kontiki_host::text::{age, align};
-use kontiki_master::{BACKUPS_DIR, BucketArgs, MasterArgs};
+use kontiki_master::{BACKUPS_DIR, Backups, BucketArgs, ListedBackup, MasterArgs, recovery_key_file};
 use kontiki_pki::{master_key, records};
-use serde::Serialize;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 use crate::{
     cluster::Cluster,
     master_dir::{AdminArgs, own_master, own_masters},
     restore::{self, Backup},
     restore_namespace::{self, NamespaceArgs, Source},
+    session::{self, ClusterArgs, Credentials, Session},
     volume::catalog,
 };
 
 pub(crate) mod rehearse;
 
 const POLL: Duration = Duration::from_millis(200);
-/// For a master that has just started to write its first report.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
-const SAVE_TIMEOUT: Duration = Duration::from_secs(3600);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Flags of `kontiki backup`.
@@ -51,14 +52,19 @@ pub struct BackupArgs {
 
 #[derive(Subcommand, Clone, Debug)]
 enum BackupCommand {
-    /// Print the recovery key, which opens this cluster's backups; run it on a master
-    Key(AdminArgs),
-    /// Make a backup now, and send it to --backup-to; run it on a master
-    Save(AdminArgs),
+    /// Print the recovery key, which opens this cluster's backups
+    Key(ClusterArgs),
+    /// Make a backup now, and send it to --backup-to
+    Save(ClusterArgs),
     /// List the backups in a directory or a bucket
     List {
+        /// A directory or s3://BUCKET/PREFIX?endpoint=URL [default: the cluster's --backup-to, or else one master's own backups]
+        #[arg(conflicts_with_all = ["kubeconfig", "context"])]
+        url: Option<Location>,
         #[command(flatten)]
-        source: SourceArgs,
+        bucket: BucketArgs,
+        #[command(flatten)]
+        target: ClusterArgs,
         #[command(flatten)]
         output: OutputArgs,
     },
@@ -122,9 +128,12 @@ struct RestoreArgs {
 /// Runs one of the commands.
 pub async fn run(args: BackupArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     match args.command {
-        BackupCommand::Key(admin) => key(&admin, say).await,
-        BackupCommand::Save(admin) => save(&admin.connect().await?, say).await,
-        BackupCommand::List { source, output } => output.render(&list(&source).await?, table).map(|text| say(&text)),
+        BackupCommand::Key(target) => key(&target, say).await,
+        BackupCommand::Save(target) => save(&target.connect().await?, say).await,
+        BackupCommand::List { url, bucket, target, output } => {
+            let source = SourceArgs { url, bucket, admin: AdminArgs { dir: target.dir.clone() } };
+            output.render(&list(source, &target).await?, table).map(|text| say(&text))
+        }
         BackupCommand::Verify { source, recovery_key } => {
             let key = source.admin.recovery_key(recovery_key, "give --recovery-key")?;
             let (location, access) = source.resolve().await?;
@@ -165,27 +174,24 @@ async fn take_over(cluster: &Cluster) -> Result<&'static str> {
     })
 }
 
-/// It works on a master that is down, too.
-async fn key(args: &AdminArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
+/// With a master's directory, it works while that master is down.
+async fn key(target: &ClusterArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
+    output::keep_private();
+    let args = &match target.find()? {
+        Credentials::Directory(admin) => admin,
+        Credentials::Kubeconfig(access) => {
+            return session::request::<String>(&access, BACKUP_KEY_PATH).await.map(|text| say(&text));
+        }
+    };
+
     let own = own_master(args)?;
-    let key = RecoveryKey::derive(&master_key::read(&own.dir)?)?;
     let record = quick_report(args).await;
     let responds = record.is_ok();
     let has_recipients = match record {
         Ok(Some(record)) => record.has_recipients,
         _ => args.setting("backup-recipient").is_some(),
     };
-    ensure!(
-        !has_recipients,
-        "this master encrypts to --backup-recipient, so the private key of that is the recovery key. For backups from before \
-         that flag, give --recovery-key the directory of a master"
-    );
-    output::keep_private();
-    say(&format!(
-        "# The recovery key of the Kontiki cluster of {}. Keep it outside the cluster, and apart from the backups.\n{}",
-        own.master.name,
-        key.text()
-    ));
+    say(&recovery_key_file(&own.master.name, &master_key::read(&own.dir)?, has_recipients)?);
     if !(responds && note_key_exported(&own.dir).await) {
         eprintln!(
             "warning: the cluster does not respond, so it still reports that nobody has this key: run this again later"
@@ -200,30 +206,14 @@ pub async fn note_key_exported(master_dir: &Path) -> bool {
     matches!(timeout(WRITE_TIMEOUT, write).await, Ok(Ok(_)))
 }
 
-async fn report(admin: &Admin) -> Result<Option<Record>> {
-    let found = admin.get(&row(MASTERS, admin.via.master.member_id)).await?;
-    found
-        .map(|row| serde_json::from_slice(&row.value).context("the master is of a later version: use its kontiki"))
-        .transpose()
-}
-
 /// Connects and reads the master's record, without waiting long for a master that is down.
 async fn quick_report(args: &AdminArgs) -> Result<Option<Record>> {
     timeout(WRITE_TIMEOUT, async { report(&args.connect().await?).await }).await?
 }
 
-/// Has the master make a backup, and waits until it is in all its locations.
-pub async fn save(admin: &Admin, say: &mut dyn FnMut(&str)) -> Result<()> {
-    let (name, started) = (&admin.via.master.name, Instant::now());
-    let request = row(REQUESTS, admin.via.master.member_id);
-    admin.write(vec![records::put(&request, "")]).await?;
-    while admin.get(&request).await?.is_some() {
-        let has_reported = started.elapsed() < REPORT_TIMEOUT || report(admin).await?.is_some();
-        ensure!(has_reported, "{name} does not report on backups: read its log, or use `kontiki snapshot save`");
-        ensure!(started.elapsed() < SAVE_TIMEOUT, "{name} is not done after an hour: read its log");
-        sleep(POLL).await;
-    }
-    let record = report(admin).await?.with_context(|| format!("{name} has left the cluster: use another master"))?;
+/// Has a master make a backup, and prints where it is.
+async fn save(session: &Session, say: &mut dyn FnMut(&str)) -> Result<()> {
+    let Outcome { master: name, record } = session.perform(Operation::SaveBackup).await?;
     for Place { last_good, error, warning, .. } in [record.local].into_iter().chain(record.remote) {
         match (error, last_good) {
             (Some(error), _) => bail!("the backup failed on {name}: {}", printable(&error)),
@@ -272,25 +262,25 @@ async fn with_newest_backup(masters: &[MasterDir], access: &Access) -> Option<Lo
     found.into_iter().max_by_key(|(newest, _)| *newest).map(|(_, location)| location)
 }
 
-#[derive(Serialize)]
-struct Backups {
-    location: String,
-    items: Vec<Listed>,
-}
-
-#[derive(Serialize)]
-struct Listed {
-    name: String,
-    time: jiff::Timestamp,
-    bytes: u64,
-}
-
-async fn list(source: &SourceArgs) -> Result<Backups> {
+async fn list_at(source: &SourceArgs) -> Result<Backups> {
     let (location, access) = source.resolve().await?;
     let location = location.split().0;
-    let entries = location.open(&access)?.list().await?.into_iter();
-    let items = entries.map(|entry| Listed { name: entry.name.to_string(), time: entry.name.time, bytes: entry.bytes });
-    Ok(Backups { location: location.to_string(), items: items.collect() })
+    Backups::read(&location, &location.open(&access)?).await
+}
+
+/// With a master's directory, it works while that master is down.
+async fn list(mut source: SourceArgs, target: &ClusterArgs) -> Result<Backups> {
+    if source.url.is_none() {
+        source.admin = match target.find()? {
+            Credentials::Directory(admin) => admin,
+            Credentials::Kubeconfig(access) => {
+                let has_flags = source.bucket.backup_credentials.is_some() || source.bucket.backup_ca_file.is_some();
+                ensure!(!has_flags, "the masters use their own credentials and CA: to use these, name the bucket");
+                return session::request(&access, BACKUP_LIST_PATH).await;
+            }
+        };
+    }
+    list_at(&source).await
 }
 
 fn table(Backups { location, items }: &Backups) -> String {
@@ -298,7 +288,7 @@ fn table(Backups { location, items }: &Backups) -> String {
         return format!("There is no backup in {location}.");
     }
     let mut rows = vec![["NAME", "AGE", "BYTES"].map(str::to_owned).to_vec()];
-    for Listed { name, time, bytes } in items {
+    for ListedBackup { name, time, bytes } in items {
         let seconds = u64::try_from(apimachinery::clock::now().duration_since(*time).as_secs());
         rows.push(vec![name.clone(), seconds.map_or_else(|_| "in the future".to_owned(), age), bytes.to_string()]);
     }
@@ -324,8 +314,8 @@ async fn save_recent_deletion(args: &NamespaceArgs, source: &SourceArgs) -> Resu
     let Some(deleted) = restore_namespace::recent_deletion(args, &connect(&args.target).await?).await? else {
         return Ok(());
     };
-    let is_saved = list(source).await.is_ok_and(|backups| backups.items.iter().any(|backup| backup.time > deleted));
-    if is_saved { Ok(()) } else { save(&source.admin.connect().await?, &mut |_| ()).await }
+    let is_saved = list_at(source).await.is_ok_and(|backups| backups.items.iter().any(|backup| backup.time > deleted));
+    if is_saved { Ok(()) } else { save(&Session::of_directory(&source.admin).await?, &mut |_| ()).await }
 }
 
 async fn restore(args: &RestoreArgs, say: &mut dyn FnMut(&str)) -> Result<()> {

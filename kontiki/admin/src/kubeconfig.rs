@@ -4,7 +4,6 @@
 //! for each master goes straight there.
 
 use std::{
-    collections::BTreeMap,
     net::{IpAddr, SocketAddr},
     path::PathBuf,
     time::Duration,
@@ -13,21 +12,20 @@ use std::{
 use anyhow::{Context as _, Result, anyhow, ensure};
 use clap::Args;
 use client::{Kubeconfig, kubeconfig::Parts};
-use kontiki_access::{admin::Admin, api_access::host_and_port, kubeconfig, vip_record};
-use kontiki_api::node_identity::NODE_PREFIX;
-use kontiki_host::flags::long_duration;
-use kontiki_pki::{
-    Pair, identity, random,
-    records::{self, MASTERS},
+use kontiki_access::{
+    api_access::host_and_port,
+    kubeconfig,
+    operation::{
+        Operation,
+        kubeconfigs::{Issued, Request},
+    },
 };
+use kontiki_host::flags::long_duration;
+use kontiki_pki::{Pair, identity, random};
 use rustls::pki_types::{CertificateDer, ServerName, pem::PemObject as _};
-use serde::Deserialize;
 
-use crate::master_dir::AdminArgs;
+use crate::session::ClusterArgs;
 
-const NAME_BYTES_MAX: usize = 1024;
-const GROUP_BYTES_MAX: usize = 256;
-const GROUPS_MAX: usize = 32;
 const INSTALL_HINT: &str = "This kubeconfig needs kontiki, which fails over between the masters. Install it, or choose one \
                             master's context, or get a file from `kontiki kubeconfig --plain`.";
 
@@ -35,7 +33,7 @@ const INSTALL_HINT: &str = "This kubeconfig needs kontiki, which fails over betw
 #[derive(Args, Clone, Debug)]
 pub struct KubeconfigArgs {
     #[command(flatten)]
-    pub(crate) target: AdminArgs,
+    pub(crate) target: ClusterArgs,
     /// The user's name [default: kubernetes-admin, in the group system:masters]
     #[arg(long)]
     pub(crate) user: Option<String>,
@@ -48,7 +46,7 @@ pub struct KubeconfigArgs {
     /// The cluster's name in the file; give each cluster its own if you merge their files
     #[arg(long, default_value = "kontiki")]
     pub(crate) name: String,
-    /// For clients without kontiki: point at the --api-vip address, or else at this master
+    /// For clients without kontiki: point at the --api-vip address, or else at one master
     #[arg(long)]
     pub(crate) plain: bool,
     /// Like --plain, but point at this name or address, such as that of a load balancer
@@ -72,18 +70,25 @@ enum Route {
 
 /// The text of the file.
 pub async fn run(args: KubeconfigArgs) -> Result<String> {
-    let (user, groups) = subject(&args)?;
+    let administrator = identity::administrator();
+    let user = args.user.clone().unwrap_or(administrator.common_name);
+    let groups = if args.user.is_some() { args.groups.clone() } else { administrator.organizations };
+    let (csr, key) = kontiki_pki::signing_request()?;
+    let request = Request { user: user.clone(), groups, seconds: args.lifetime.as_secs(), csr };
+    request.check()?;
     let is_name = (1..=253).contains(&args.name.len()) && args.name.chars().all(is_safe);
     ensure!(is_name, "--name takes 1 to 253 letters, digits and characters of \"-_.:@\"");
-    let admin = args.target.connect().await?;
-    let (route, masters) = (route(&args, &admin).await?, masters(&admin).await?);
-    let pair = admin.issue_user(&user, &groups, args.lifetime).await?.for_kubeconfig()?;
-    let until = pair.validity(&admin.keys().for_clients().cluster.cert)?.until;
+
+    let issued: Issued = args.target.connect().await?.perform(Operation::IssueCertificate(request)).await?;
+    let route = route(&args, &issued)?;
+    let pair = Pair { cert: issued.certificate, key }.for_kubeconfig()?;
+    let until = pair.validity(&issued.authority)?.until;
+
     let name = match &args.user {
         Some(user) => format!("{}@{}", user.replace(|it| !is_safe(it), "_"), args.name),
         None => args.name.clone(),
     };
-    let kubeconfig = assemble(&name, &admin.keys().cluster_bundle(), &pair, &masters, route);
+    let kubeconfig = assemble(&name, &issued.authority, &pair, &issued.masters, route);
     let text = kubeconfig.to_yaml().map_err(|reason| anyhow!(reason))?;
     kontiki_access::output::keep_private();
     Ok(format!("# Holds the private key of the user {user:?}. Valid until {until}.\n{text}"))
@@ -93,69 +98,18 @@ fn is_safe(character: char) -> bool {
     character.is_ascii_alphanumeric() || "-_.:@".contains(character)
 }
 
-/// The user's name and groups.
-fn subject(args: &KubeconfigArgs) -> Result<(String, Vec<String>)> {
-    let Some(user) = &args.user else {
-        let administrator = identity::administrator();
-        return Ok((administrator.common_name, administrator.organizations));
-    };
-    ensure!((1..=NAME_BYTES_MAX).contains(&user.len()), "a user's name has 1 to {NAME_BYTES_MAX} bytes");
-    ensure!(!user.starts_with(NODE_PREFIX), "a node gets its certificate by joining: see `kontiki token create`");
-    ensure!(args.groups.len() <= GROUPS_MAX, "a user has at most {GROUPS_MAX} groups");
-    let is_name = |group: &String| (1..=GROUP_BYTES_MAX).contains(&group.len());
-    ensure!(args.groups.iter().all(is_name), "a group's name has 1 to {GROUP_BYTES_MAX} bytes");
-    Ok((user.clone(), args.groups.clone()))
-}
-
-/// The name and API URL of every master that serves. One that is down has no record, and is taken to use this master's port.
-async fn masters(admin: &Admin) -> Result<Vec<(String, String)>> {
-    #[derive(Deserialize)]
-    struct Record {
-        name: String,
-        address: IpAddr,
-        port: u16,
-        external_address: Option<IpAddr>,
-    }
-    let own = &admin.via.master;
-    let mut masters: BTreeMap<SocketAddr, String> = BTreeMap::new();
-    for member in admin.access.serving_members(&admin.url()).await? {
-        let address = member.client_urls.first().and_then(|url| host_and_port(url).ok()?.0.parse::<IpAddr>().ok());
-        masters.extend(address.map(|address| (SocketAddr::new(address, own.ports.api), member.name)));
-    }
-    for row in admin.range(records::all(MASTERS)).await? {
-        let record: Record = serde_json::from_slice(&row.value).context("a master's record is damaged")?;
-        masters.retain(|address, name| (address.ip(), &*name) != (record.address, &record.name));
-        if let Some(external) = record.external_address {
-            masters.insert(SocketAddr::new(external, record.port), format!("{}-external", record.name));
-        }
-        masters.insert(SocketAddr::new(record.address, record.port), record.name);
-    }
-    // Two masters may have the same host name.
-    let is_unique = |name: &String| masters.values().filter(|other| *other == name).count() == 1;
-    let entry = |(address, name): (&SocketAddr, &String)| {
-        (if is_unique(name) { name.clone() } else { address.to_string() }, format!("https://{address}"))
-    };
-    Ok(masters.iter().map(entry).collect())
-}
-
-async fn route(args: &KubeconfigArgs, admin: &Admin) -> Result<Route> {
+fn route(args: &KubeconfigArgs, issued: &Issued) -> Result<Route> {
     if !args.plain && args.server.is_none() {
         let command = args.command.clone().map_or_else(default_command, Ok)?.to_string_lossy().into_owned();
         // Below the ranges of NodePorts and of ephemeral ports.
         let port = args.proxy_port.unwrap_or_else(|| rand::random_range(20_000..30_000));
         return Ok(Route::Proxy { command, id: format!("{:016x}", random::random_id()?), port });
     }
-    let own = &admin.via.master;
     let server = match &args.server {
-        Some(server) => server_url(server, own.ports.api).context("--server")?,
-        None => {
-            let row = admin.get(&vip_record::row(own.member_id)).await?;
-            let address = row.and_then(|row| vip_record::decode(&row.value)).unwrap_or(own.address);
-            format!("https://{}", SocketAddr::new(address, own.ports.api))
-        }
+        Some(server) => server_url(server, issued.address.port()).context("--server")?,
+        None => format!("https://{}", issued.address),
     };
-    let serving = Pair::load(&admin.via.dir.join("pki"), "apiserver")?;
-    Ok(Route::Plain { is_certified: is_certified(&serving.cert, &host_and_port(&server)?.0), server })
+    Ok(Route::Plain { is_certified: is_certified(&issued.serving, &host_and_port(&server)?.0), server })
 }
 
 /// A host without a port gets the API's; a whole URL stays as it is.

@@ -20,6 +20,7 @@ pub mod restore;
 mod restore_namespace;
 pub mod revoke;
 pub mod rotate;
+mod session;
 pub mod snapshot;
 pub mod status;
 pub mod store_status;

@@ -11,11 +11,10 @@ use apimachinery::view::{
     metadata,
 };
 use clap::{Args, Subcommand};
-use kontiki_access::{admin::Admin, api_access::ApiAccess, objects};
+use kontiki_access::{admin::Admin, objects};
 use kontiki_pki::{
-    Leaf, identity,
     keys::{self, Keys},
-    records::{self, MASTERS, MasterStatus, api_addresses},
+    records::{self, MasterStatus},
 };
 use proto::etcdserverpb::RequestOp;
 use serde_json::Value;
@@ -145,17 +144,7 @@ struct Api {
 
 impl Api {
     async fn connect(admin: &Admin) -> Result<Self> {
-        let pair = admin.issue(&Leaf { common_name: USER.into(), lasting: true, ..identity::administrator() }).await?;
-        let own = (admin.via.master.address, admin.via.master.ports.api).into();
-        let addresses = api_addresses(&admin.range(records::all(MASTERS)).await?, own)?;
-        let access = ApiAccess {
-            servers: addresses.iter().map(|address| format!("https://{address}")).collect(),
-            authority: admin.keys().cluster_bundle(),
-            identity: Some(pair),
-            token: None,
-            plugin: None,
-        };
-        Ok(Self { kube: access.client("kontiki-rotate").await? })
+        Ok(Self { kube: admin.api_access(USER).await?.client("kontiki-rotate").await? })
     }
 
     async fn list(&self, path: &str) -> Result<Vec<Value>> {

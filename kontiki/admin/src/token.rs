@@ -1,26 +1,21 @@
 //! `kontiki token`: creates, lists and deletes join tokens.
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use clap::{Args, Subcommand};
-use jiff::Timestamp;
 use kontiki_access::{
-    admin::Admin,
+    operation::{Operation, tokens::Listed},
     output::{List, OutputArgs, cell, keep_private},
 };
 use kontiki_host::text::align;
-use kontiki_pki::{
-    join::token::{self, Record, Role},
-    records::{self, TOKENS},
-};
-use serde::Serialize;
+use kontiki_pki::join::token::{self, Role};
 
-use crate::master_dir::AdminArgs;
+use crate::session::ClusterArgs;
 
 /// Flags of `kontiki token`.
 #[derive(Args, Clone, Debug)]
 pub struct TokenArgs {
     #[command(flatten)]
-    pub(crate) target: AdminArgs,
+    pub(crate) target: ClusterArgs,
     #[command(subcommand)]
     pub(crate) command: TokenCommand,
 }
@@ -28,7 +23,7 @@ pub struct TokenArgs {
 /// Subcommands of `kontiki token`.
 #[derive(Subcommand, Clone, Debug)]
 pub(crate) enum TokenCommand {
-    /// Create a token; run it on a master
+    /// Create a token
     Create {
         /// The role of the machines that may join with it
         #[arg(long, value_enum, default_value_t = Role::Node)]
@@ -52,67 +47,27 @@ pub(crate) enum TokenCommand {
 
 /// Runs one of the commands, and returns what to print.
 pub async fn run(args: TokenArgs) -> Result<String> {
-    let admin = args.target.connect().await?;
+    let session = args.target.connect().await?;
     match args.command {
         TokenCommand::Create { role, hours, uses } => {
             keep_private();
-            Ok(admin.create_token(role, hours, uses).await?.to_string())
+            session.perform(Operation::CreateToken { role, hours, uses }).await
         }
-        TokenCommand::List(output) => output.render(&list(&admin).await?, table),
-        TokenCommand::Delete { token } => delete(&admin, &token).await,
+        TokenCommand::List(output) => output.render(&session.perform(Operation::ListTokens).await?, table),
+        TokenCommand::Delete { token } => {
+            let id = if token.contains(['.', '@']) { token::from_flag(&token)?.id } else { token };
+            session.perform(Operation::DeleteToken { id }).await
+        }
     }
-}
-
-/// Of a damaged token, only the ID is known.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Listed {
-    id: String,
-    role: Option<Role>,
-    status: &'static str,
-    uses_left: Option<u32>,
-    expires: Option<Timestamp>,
-}
-
-async fn list(admin: &Admin) -> Result<List<Listed>> {
-    let now = apimachinery::clock::since_epoch().as_secs();
-    let mut items = Vec::new();
-    for row in admin.range(records::all(TOKENS)).await? {
-        let record = serde_json::from_slice::<Record>(&row.value).ok();
-        let record = record.as_ref();
-        let status = match record {
-            None => "damaged",
-            Some(record) if record.expires <= now => "expired",
-            Some(record) if record.uses_left == 0 => "used up",
-            Some(_) => "valid",
-        };
-        items.push(Listed {
-            id: records::name_of(&row, TOKENS),
-            role: record.map(|record| record.role),
-            status,
-            uses_left: record.map(|record| record.uses_left),
-            expires: record.and_then(|record| Timestamp::from_second(record.expires.try_into().ok()?).ok()),
-        });
-    }
-    Ok(List { items })
 }
 
 fn table(tokens: &List<Listed>) -> String {
     let mut rows = vec![["ID", "ROLE", "STATUS", "USES LEFT", "EXPIRES"].map(str::to_owned).to_vec()];
     for Listed { id, role, status, uses_left, expires } in &tokens.items {
         let expires = if role.is_some() && expires.is_none() { "never".to_owned() } else { cell(*expires) };
-        rows.push(vec![id.clone(), cell(*role), (*status).to_owned(), cell(*uses_left), expires]);
+        rows.push(vec![id.clone(), cell(*role), status.clone(), cell(*uses_left), expires]);
     }
     align(&rows)
-}
-
-/// `given` is an ID, a whole token, or `@FILE` with one.
-async fn delete(admin: &Admin, given: &str) -> Result<String> {
-    let id = if given.contains(['.', '@']) { token::from_flag(given)?.id } else { given.to_owned() };
-    let key = format!("{TOKENS}{id}");
-    admin.get(&key).await?.with_context(|| format!("there is no token {id:?}: `kontiki token list` shows the IDs"))?;
-    admin.write(vec![records::delete(records::one(&key))]).await?;
-    Ok(format!("Token {} is deleted. Machines that joined with it stay in the cluster.", id.escape_debug()))
 }
 
 #[cfg(test)]

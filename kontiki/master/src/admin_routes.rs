@@ -3,6 +3,7 @@
 use std::{path::PathBuf, pin::pin, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result};
+use api::status::Reason;
 use apiserver::Permission;
 use axum::{
     BoxError, Json, Router,
@@ -14,8 +15,10 @@ use axum::{
 };
 use futures_util::{FutureExt, Stream, StreamExt as _, TryStreamExt as _, stream};
 use kontiki_access::{
+    admin::Admin,
     culprits::GroupReport,
-    routes::{BACKUP_PATH, OWN_QUERY, SETTINGS_PATH, SNAPSHOT_PATH, STATUS_PATH},
+    operation::Operation,
+    routes::{BACKUP_PATH, OPERATIONS_PATH, OWN_QUERY, SETTINGS_PATH, SNAPSHOT_PATH, STATUS_PATH},
     store_report::{self, MemberReport, MemberState, Role, StoreReport},
     target::Target,
 };
@@ -29,7 +32,12 @@ use store::{SNAPSHOT_UP_TO_DATE, Store};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_util::io::ReaderStream;
 
-use crate::{args::ServerArgs, backups::Local, join::JoinService, reply::Reply};
+use crate::{
+    args::ServerArgs,
+    backups::{self, Local},
+    join::JoinService,
+    reply::{Failure, Reply},
+};
 
 /// These routes are outside flow control, so they have their own limits.
 const REPORTS_MAX: usize = 16;
@@ -48,13 +56,16 @@ struct Routes {
 
 pub(crate) fn routes(dir: PathBuf, master: Master, service: Arc<JoinService>, backups: Arc<Local>) -> Router {
     let (reports, snapshots) = (Semaphore::new(REPORTS_MAX), Arc::new(Semaphore::new(SNAPSHOTS_MAX)));
+    let backup_routes = backups::routes::routes(service.api.clone(), backups.clone());
     Router::new()
         .route(client::masters::DISCOVERY_PATH, get(masters))
         .route(kontiki_api::node_network::POD_RANGES_PATH, get(pod_ranges))
         .route(STATUS_PATH, get(status))
         .route(SNAPSHOT_PATH, get(snapshot))
         .route(BACKUP_PATH, post(backup))
+        .route(&format!("{OPERATIONS_PATH}{{operation}}"), post(perform))
         .with_state(Arc::new(Routes { dir, master, service, backups, reports, snapshots }))
+        .merge(backup_routes)
 }
 
 /// The route for [`SETTINGS_PATH`].
@@ -99,6 +110,21 @@ async fn snapshot(State(routes): State<Arc<Routes>>, mut parts: Parts) -> Reply 
 async fn backup(State(routes): State<Arc<Routes>>, mut parts: Parts) -> Reply {
     routes.service.api.permit(&mut parts, Permission::Administrator).await?;
     Ok(routes.backup().await?)
+}
+
+async fn perform(State(routes): State<Arc<Routes>>, mut parts: Parts, body: Bytes) -> Reply {
+    routes.service.api.permit(&mut parts, Permission::Administrator).await?;
+    let operation: Operation = serde_json::from_slice(&body)
+        .map_err(|_| Failure::bad_request("the request is not understood: use the masters' version of kontiki"))?;
+    let url = operation.url().map_err(Failure::bad_request)?;
+    if parts.uri.path_and_query().is_none_or(|given| given.as_str() != url) {
+        return Err(Failure::bad_request(format!("the URL must be {url}, so that the audit log shows what is done")));
+    }
+
+    // Without a quorum this fails, and the client goes on to another master. It does not repeat what has begun.
+    let admin = Admin::connect(&[routes.dir.as_path()]).await?;
+    let response = operation.perform(&admin).await.map_err(|error| Failure::new(Reason::Conflict, error))?;
+    Ok(Json(response).into_response())
 }
 
 /// A body that takes up a turn until it is sent, or until its receiver has read nothing for a while.

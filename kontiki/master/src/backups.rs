@@ -34,6 +34,7 @@ use crate::origin::Origin;
 
 mod local;
 mod metrics;
+pub(crate) mod routes;
 
 /// The directory for backups in a master's directory.
 pub const BACKUPS_DIR: &str = "backups";

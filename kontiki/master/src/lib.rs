@@ -46,6 +46,7 @@ mod zone;
 pub use address::current_address;
 pub use api_vip::check as check_api_vip;
 pub use args::{BackupArgs, BucketArgs, CLUSTER_CIDR, MasterArgs, SERVICE_CIDR, SavedFlags, ServerArgs};
+pub use backups::routes::{Backups, ListedBackup, recovery_key_file};
 pub use backups::{BACKUPS_DIR, hold_uploads};
 pub use certificates::renew_authorities;
 pub use checks::{check_access_flags, check_flags};

@@ -40,7 +40,7 @@ sudo kontiki image list
 sudo kontiki image prune
 kontiki network encryption always
 sudo kontiki token create --role node --uses 3 > node.token
-sudo kontiki token list
+kontiki token list --kubeconfig admin.yaml
 sudo kontiki token delete @node.token
 sudo kontiki kubeconfig --user alice --group dev --lifetime 30d > alice.yaml
 sudo kontiki revoke node w2

@@ -21,6 +21,10 @@ use testing::eventually_blocking;
 use crate::program;
 
 const NOBODY: u32 = 65534;
+const AUDIT_POLICY: &str = "apiVersion: audit.k8s.io/v1
+kind: Policy
+rules: [{level: RequestResponse, nonResourceURLs: [/kontiki/v1/admin/*, /kontiki/v1/backups/*]}]
+";
 
 /// The addresses of the link.
 pub(super) struct Family {
@@ -59,6 +63,7 @@ impl Site {
         fs::set_permissions(&root, fs::Permissions::from_mode(0o755)).expect("the directory is opened");
         sh(&format!("cd '{}'; mkdir -m 755 bin home", root.display()));
         chown(site.home(), Some(NOBODY), Some(NOBODY)).expect("the home directory is handed over");
+        fs::write(root.join("audit.yaml"), AUDIT_POLICY).expect("the policy is written");
         // The originals may be where only root can reach them.
         let kubectl = PathBuf::from(succeed(Command::new("sh").args(["-c", "command -v kubectl"])).trim());
         for (original, name) in [(program(), "kontiki"), (kubectl.as_path(), "kubectl")] {
@@ -154,7 +159,8 @@ impl Site {
             _ => format!("--join https://{} --token @m1/tokens/master", SocketAddr::new(self.address(1), 6443)),
         };
         let (own, shared) = (self.address(n), self.virtual_address());
-        let line = format!("exec kontiki server {role} --name m{n} --advertise-address {own} --api-vip {shared}");
+        let flags = format!("--advertise-address {own} --api-vip {shared} --audit-policy-file \"$PWD/audit.yaml\"");
+        let line = format!("exec kontiki server {role} --name m{n} {flags}");
         let log = File::options().create(true).append(true).open(self.dir.path().join(format!("m{n}.log")));
         let server = self.command_on(n, &line).stderr(log.expect("a log")).spawn().expect("the server starts");
         self.hosts[n - 1].1 = Some(server);

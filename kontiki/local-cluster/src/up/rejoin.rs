@@ -9,7 +9,7 @@ use kontiki_access::{
     cluster::{Cluster, Host},
     leaving,
 };
-use kontiki_admin::{local_credentials, revoke};
+use kontiki_admin::local_credentials;
 use kontiki_host::files;
 use kontiki_pki::{Pair, Signed, identity::Master, join::token::Role};
 
@@ -94,7 +94,7 @@ pub(super) async fn run(up: &mut Up, say: &mut dyn FnMut(&str)) -> Result<()> {
         }
         if role == "agent" {
             // Whatever keys the name had, they are gone or of no use. This frees it for the new ones.
-            revoke::node(&admin, &name).await?;
+            admin.revoke_node(&name).await?;
         } else {
             leaving::forget(&cluster.host_dir(&name).join("server"))?;
         }

@@ -39,7 +39,7 @@ pub(crate) struct Local {
     pub(super) store: Store,
     master_dir: PathBuf,
     pub(super) master: Master,
-    master_key: [u8; 32],
+    pub(super) master_key: [u8; 32],
     pub(super) args: BackupArgs,
     /// Held while a backup is made: all are staged in the same files.
     saving: Mutex<()>,

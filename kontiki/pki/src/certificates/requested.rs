@@ -33,7 +33,7 @@ pub struct Requested {
     /// The ID of the public key.
     pub key_id: String,
     subject: Vec<u8>,
-    key: SubjectPublicKeyInfo,
+    pub(super) key: SubjectPublicKeyInfo,
 }
 
 impl Requested {

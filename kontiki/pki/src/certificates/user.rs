@@ -12,7 +12,7 @@ use rcgen::{
 };
 use rustls::pki_types::{PrivateSec1KeyDer, pem::PemObject as _};
 
-use super::{Authority, EARLIEST, Pair, params};
+use super::{Authority, EARLIEST, Pair, params, requested::Requested};
 
 const INTEGER: u8 = 0x02;
 const BIT_STRING: u8 = 0x03;
@@ -33,17 +33,17 @@ const ORGANIZATION: [u8; 3] = [0x55, 4, 10];
 const SUBJECT: usize = 5;
 
 impl Authority {
-    /// Makes a key and signs a client certificate for it. It begins with the CA, as kubeadm's do: a user's revocation goes by that
-    /// date, and would miss a certificate from a clock that was ahead.
-    pub fn issue_user(&self, name: &str, groups: &[String], lifetime: Duration) -> Result<Pair> {
-        let key = super::generate_key()?;
+    /// Signs a client certificate (PEM) for the key of a signing request. It begins with the CA, as kubeadm's do: a user's revocation
+    /// goes by that date, and would miss a certificate from a clock that was ahead.
+    pub fn sign_user(&self, request: &str, name: &str, groups: &[String], lifetime: Duration) -> Result<String> {
+        let key = Requested::read(request.as_bytes())?.key;
         let mut params = params(Vec::new(), lifetime)?;
         params.not_before = SystemTime::from(EARLIEST).into();
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
-        Ok(Pair { cert: self.sign_with_subject(&params, &key, &subject(name, groups))?, key: key.serialize_pem() })
+        self.sign_with_subject(&params, &key, &subject(name, groups))
     }
 
     /// A certificate (PEM) with this subject (DER).
@@ -141,6 +141,13 @@ mod tests {
 
     use super::*;
     use crate::identity;
+
+    impl Authority {
+        pub(crate) fn issue_user(&self, name: &str, groups: &[String], lifetime: Duration) -> Result<Pair> {
+            let (request, key) = crate::signing_request()?;
+            Ok(Pair { cert: self.sign_user(&request, name, groups, lifetime)?, key })
+        }
+    }
 
     #[test]
     fn a_key_for_a_kubeconfig_is_in_sec1_and_names_its_curve() {
