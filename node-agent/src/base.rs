@@ -10,3 +10,4 @@ pub(crate) mod metrics;
 pub(crate) mod options;
 pub(crate) mod plugin_registration;
 pub(crate) mod runtime_handlers;
+pub(crate) mod socket;

@@ -38,4 +38,5 @@ pub use node::image_gc::prune::prune_images;
 pub use pod::container_logs::layout::VAR_LOG;
 pub use run::{RunError, clean_up, run};
 pub use server::ServeError;
+pub use server::local::connect_locally;
 pub use volumes::{KUBELET_DIR, LocalVolumes, detach_loop_devices};

@@ -178,6 +178,11 @@ async fn run_until(config: Config, shutdown: CancellationToken) -> Result<(), Ru
     tasks.spawn_until_stop("static pods", context.static_pods.clone().run(context.clone()));
     // Pods of the last agent ask already, whether or not a master answers.
     let names = networking::serve_names(&mut tasks, &context).await.map_err(RunError::Names)?;
+    let api =
+        server::Api { config: config.clone(), pods: context.table.clone(), volumes: context.volume_manager.usage() };
+    let streaming = Streaming::new(context.runtime.clone(), context.table.clone(), stop.clone());
+    let routes = streaming.clone().router().merge(options.service.routes.clone().with_state::<server::Api>(()));
+    tasks.spawn_until_stop("local socket", server::local::serve(api.clone(), context.runtime.clone(), routes.clone()));
     let registered = CancellationToken::new();
     tasks.spawn_until_stop("contact", context.contact.clone().follow(options.service.masters_down.clone()));
     tasks.spawn_until_stop("lease", register_and_renew(context.clone(), registered.clone()));
@@ -198,10 +203,7 @@ async fn run_until(config: Config, shutdown: CancellationToken) -> Result<(), Ru
     tasks.spawn_until_stop("devices", context.devices.clone().run(context.table.clone()));
     let sampler = start_housekeeping(&mut tasks, &context, log_limits, image_policy);
     let monitor = networking::start(&mut tasks, &context, names, own_sender, &readiness);
-    let api =
-        server::Api { config: config.clone(), pods: context.table.clone(), volumes: context.volume_manager.usage() };
-    let streaming = Streaming::new(context.runtime.clone(), context.table.clone(), stop.clone());
-    let routes = streaming.clone().router().merge(sampler.router()).merge(network::monitor::router(monitor));
+    let routes = routes.merge(sampler.router()).merge(network::monitor::router(monitor));
     let routes = routes.merge(image_sharing::router(context.images.clone(), config.client.clone()));
     let routes = routes.merge(server::successor::router(options.service.masters.clone()));
     let server = server.with_tunnels(options.service.masters.clone());

@@ -1,13 +1,14 @@
 //! The kubelet API on port 10250, over TLS: logs, pods, health, metrics, [`stats`] and [`streaming`].
 //!
 //! Callers are authenticated by client certificate or bearer token. Masters and cluster administrators have full access; others
-//! need the permission `nodes/proxy`, or `nodes/metrics`, `nodes/stats` or `nodes/pods` for those paths. The streams of the node's tunnels
+//! need the permission `nodes/proxy`, or the subresource of a path, such as `nodes/metrics`. The streams of the node's tunnels
 //! are served like connections to the port. Other nodes may only fetch the parts of images.
 
 mod authorization;
 mod container_logs;
 pub(crate) mod diagnosis;
 pub(crate) mod image_sharing;
+pub(crate) mod local;
 mod metrics;
 pub(crate) mod stats;
 pub(crate) mod streaming;
@@ -155,17 +156,22 @@ impl Server {
     }
 }
 
+/// The routes that the [`local`] socket has too.
+fn pod_routes() -> Router<Api> {
+    Router::new()
+        .route("/pods", get(async |State(api): State<Api>| pods(&api, |_| true)))
+        .route("/containerLogs/{namespace}/{pod}/{container}", get(container_logs::get))
+}
+
 fn router(api: Api, further: Router<Api>) -> Router {
     let running = get(async |State(api): State<Api>| pods(&api, has_running_container));
-    Router::new()
+    pod_routes()
         .route("/healthz", get(|| async { "ok" }))
-        .route("/pods", get(async |State(api): State<Api>| pods(&api, |_| true)))
         .route("/runningpods", running.clone())
         .route("/runningpods/", running)
         .route("/metrics", get(metrics::kubelet))
         .route("/metrics/probes", get(metrics::probes))
         .route("/metrics/slis", get(metrics::health))
-        .route("/containerLogs/{namespace}/{pod}/{container}", get(container_logs::get))
         .merge(further)
         .route_layer(axum::middleware::from_fn_with_state(
             Authorizer::new(api.config.clone()),

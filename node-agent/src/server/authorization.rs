@@ -24,7 +24,7 @@ const ADMINISTRATORS: &str = "system:masters";
 const ACTING: [&str; 4] = ["/exec/", "/attach/", "/portForward/", "/podConnect/"];
 
 /// Paths below these have a subresource of their own; `nodes/proxy` allows them too.
-const SUBRESOURCES: [&str; 4] = ["healthz", "metrics", "pods", "stats"];
+const SUBRESOURCES: [&str; 6] = ["configz", "healthz", "log", "metrics", "pods", "stats"];
 const PROXY: &str = "proxy";
 
 /// What decides about requests.
@@ -137,8 +137,11 @@ fn bearer_token(headers: &HeaderMap) -> Option<&str> {
 }
 
 fn subresource(path: &str) -> &'static str {
-    let first = path.split('/').nth(1).unwrap_or_default();
-    let first = if first == "runningpods" { "pods" } else { first };
+    let first = match path.split('/').nth(1).unwrap_or_default() {
+        "runningpods" => "pods",
+        "logs" => "log",
+        other => other,
+    };
     SUBRESOURCES.into_iter().find(|name| *name == first).unwrap_or(PROXY)
 }
 
@@ -182,11 +185,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_health_metrics_stats_and_pods_have_their_own_subresource() {
+    fn only_some_paths_have_their_own_subresource() {
         let paths =
             ["/metrics", "/metrics/cadvisor", "/stats/summary", "/pods", "/exec/metrics/a/b", "/podConnect/a/b"];
         assert_eq!(paths.map(subresource), ["metrics", "metrics", "stats", "pods", "proxy", "proxy"]);
-        assert_eq!(subresource("/healthz"), "healthz");
+        assert_eq!(["/healthz", "/logs/", "/configz"].map(subresource), ["healthz", "log", "configz"]);
     }
 
     #[test]

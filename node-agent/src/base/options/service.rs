@@ -34,6 +34,9 @@ pub struct ServiceOptions {
     /// The systemd service that the agent runs in. With it, the default parent cgroup of pods is a delegated scope.
     #[arg(skip)]
     pub systemd_unit: Option<String>,
+    /// What the owner serves at the kubelet API and at the local socket, with their authorization.
+    #[arg(skip)]
+    pub routes: axum::Router,
 }
 
 fn grace_period(text: &str) -> Result<Duration, String> {

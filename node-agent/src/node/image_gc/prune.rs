@@ -2,20 +2,15 @@
 //!
 //! A connection is the request. The response is the bytes freed as a number, or else a message.
 
-use std::fs::{self, File};
 use std::io::{self, Read as _};
-use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::PermissionsExt as _;
-use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use linux::files;
 use tokio::io::AsyncWriteExt as _;
-use tokio::net::UnixListener;
 
 use super::{Context, collect_all};
+use crate::base::socket;
 
 const SOCKET: &str = "prune.sock";
 const TIMEOUT: Duration = Duration::from_secs(600);
@@ -23,8 +18,7 @@ const RETRY: Duration = Duration::from_secs(5);
 
 /// Asks the agent with this state directory to remove its unused images, and returns the bytes freed. It blocks.
 pub fn prune_images(state_dir: &Path) -> io::Result<u64> {
-    let directory = File::open(state_dir)?;
-    let mut stream = UnixStream::connect(short_path(&directory))?;
+    let mut stream = socket::connect(state_dir, SOCKET)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
 
     let mut response = String::new();
@@ -44,20 +38,10 @@ pub(crate) async fn serve(context: Arc<Context>) {
 }
 
 async fn serve_until_failure(context: &Context) -> io::Result<std::convert::Infallible> {
-    let path = context.config.dir.join(SOCKET);
-    files::remove_all(&path)?;
-    let directory = File::open(&context.config.dir)?;
-    let listener = UnixListener::bind(short_path(&directory))?;
-    fs::set_permissions(&path, fs::Permissions::from_mode(0o600))?;
-
+    let listener = socket::listen(&context.config.dir, SOCKET)?;
     loop {
         let (mut stream, _) = listener.accept().await?;
         let response = collect_all(context).await.map_or_else(|error| error.to_string(), |bytes| bytes.to_string());
         stream.write_all(response.as_bytes()).await.ok();
     }
-}
-
-/// A socket's address has at most 107 bytes, which a node's directory may exceed.
-fn short_path(directory: &File) -> String {
-    format!("/proc/self/fd/{}/{SOCKET}", directory.as_raw_fd())
 }
