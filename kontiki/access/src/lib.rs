@@ -19,6 +19,8 @@ pub mod output;
 pub mod peers;
 pub mod proxy_cache;
 pub mod routes;
+pub mod service_log;
+pub mod service_report;
 pub mod store_report;
 pub mod target;
 pub mod tolerance;

@@ -6,6 +6,7 @@ mod joining;
 mod kernel_parameters;
 mod known_masters;
 mod outage;
+mod own_routes;
 mod reservation;
 mod run;
 mod static_pods;

@@ -22,7 +22,7 @@ use crate::{
     args::{AgentArgs, DEFAULT_DIR},
     certificates::{Certificates, Link, Standing, post},
     joining::{own_node, refused_at_first_contact},
-    kernel_parameters, known_masters, outage, reservation, static_pods, systemd,
+    kernel_parameters, known_masters, outage, own_routes, reservation, static_pods, systemd,
     upgrade::{self, NodeLink},
 };
 
@@ -39,6 +39,7 @@ pub fn run(mut args: AgentArgs) -> Result<()> {
     args.options.images.default_private_registry = Some(args.dir.join("registries.yaml"));
     args.options.pod_manifest_path.get_or_insert_with(|| args.dir.join(static_pods::DIRECTORY));
     args.options.pod_validator = Some(static_pods::validate);
+    args.options.service.routes = own_routes::router(args.dir.clone());
     block_on(async {
         let restart = Restart::new(&args.dir, shutdown::on_signal());
         restart.finish(serve(args, &restart).await)

@@ -37,6 +37,7 @@ mod scheduler_config;
 mod server;
 mod signer;
 mod snapshot_schedule;
+mod support;
 mod systemd;
 mod tunnels;
 mod upgrade;

@@ -356,6 +356,7 @@ fn own_routes(
         .merge(admin_routes::settings(service.clone(), args))
         .merge(member_routes::routes(service.clone()))
         .merge(upgrade::routes::routes(upgrades.clone()))
+        .merge(crate::support::routes(service.clone(), dir.clone(), master.name.clone()))
         .merge(image_sharing::routes(service.clone(), nodes.clone()))
         .merge(volume_backups::routes(service, &args.backup)?)
         .merge(join::routes(service.clone())))

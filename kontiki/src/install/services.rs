@@ -12,6 +12,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
+pub(super) use kontiki_access::service_log::LOG_DIR;
+use kontiki_access::service_log::ServiceLog;
 use kontiki_config::{Config, Service};
 use kontiki_host::{
     files::{self, PathContext as _},
@@ -29,9 +31,8 @@ const PACKAGED_UNITS: [&str; 2] = ["/usr/lib/systemd/system", "/lib/systemd/syst
 const OWN_UNITS: &str = "/etc/systemd/system";
 /// The first line of the units that `install` writes. It replaces and removes no others.
 const MARK: &str = "# Written by `kontiki install`; change it with `systemctl edit`.\n";
-/// Without systemd: where the process IDs and the logs are.
+/// Without systemd: where the process IDs are.
 pub(super) const RUN_DIR: &str = "/run/kontiki";
-pub(super) const LOG_DIR: &str = "/var/log/kontiki";
 /// How long a process may take to exit after a signal, and the pause between two checks.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 const STOP_PAUSE: Duration = Duration::from_millis(20);
@@ -197,14 +198,8 @@ impl Manager {
 
     /// Where the service's log is, and its last lines.
     pub(super) fn log(&self, service: Service) -> String {
-        let (place, output) = if self.has_systemd {
-            let mut journal = Command::new("journalctl");
-            journal.args(["--no-pager", "--output=cat", &format!("--lines={LOG_LINES}"), "--unit", &unit(service)]);
-            (format!("`journalctl -u {}`", unit(service)), journal.output().map(|output| output.stdout))
-        } else {
-            (log_file(service), fs::read(log_file(service)))
-        };
-        let text = String::from_utf8_lossy_owned(output.unwrap_or_default());
+        let place = ServiceLog::installed(service.name());
+        let text = place.tail().unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
         format!("The end of its log ({place}):\n  {}", lines[lines.len().saturating_sub(LOG_LINES)..].join("\n  "))
     }
