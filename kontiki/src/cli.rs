@@ -8,17 +8,17 @@ use std::{
 
 use anyhow::Result;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-use kontiki_access::cluster::clusters;
+use kontiki_access::{cluster::clusters, service_report::Settings};
 use kontiki_admin::{
     backup, doctor, image,
     kubeconfig::{self, KubeconfigArgs},
-    master, network,
+    master, network, node,
     recover::{self, RecoverArgs},
     revoke::{self, RevokeArgs},
     rotate::{self, RotateArgs},
     snapshot,
     status::{self, StatusArgs},
-    store_status,
+    store_status, support_bundle,
     token::{self, TokenArgs},
     upgrade::{self, UpgradeArgs},
     volume,
@@ -83,6 +83,8 @@ enum Command {
     Uninstall(UninstallArgs),
     /// Check this machine or a cluster, and name the fix for each problem
     Doctor(doctor::DoctorArgs),
+    /// Collect the logs, settings and checks of the machines that respond, without any secret
+    SupportBundle(support_bundle::SupportBundleArgs),
     /// Print alert rules for Prometheus, or values for the chart kube-prometheus-stack
     #[command(subcommand)]
     Monitoring(monitoring::File),
@@ -90,6 +92,8 @@ enum Command {
     Server(Box<ServerArgs>),
     /// Run a node agent
     Agent(Box<AgentArgs>),
+    /// List the containers on this node, read their logs, exec and stop one; needs root, but no master
+    Node(node::NodeArgs),
     /// Import and list the images of a node, or of all nodes of a local cluster
     Image(image::ImageArgs),
     /// Create, list and delete the tokens that let machines join
@@ -217,6 +221,9 @@ pub fn main() -> ExitCode {
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
             say_error(&error);
+            if let Some(node::ProgramFailed(code)) = error.downcast_ref() {
+                return ExitCode::from(*code);
+            }
             // As clap's own refusals.
             if error.is::<kontiki_chaos::Usage>() { ExitCode::from(2) } else { ExitCode::FAILURE }
         }
@@ -230,6 +237,11 @@ fn parse(mut line: Vec<OsString>) -> Cli {
     if lacks_cluster(&matches) {
         line.extend(["--dir".into(), clusters::current().into_os_string()]);
         matches = program.try_get_matches_from_mut(line).unwrap_or_else(|error| error.exit());
+    }
+    if let Some((name @ ("server" | "agent"), given)) = matches.subcommand()
+        && let Some(service) = program.find_subcommand(name)
+    {
+        Settings::given(service, given).record();
     }
     Cli::from_arg_matches_mut(&mut matches).unwrap_or_else(|error| error.format(&mut program).exit())
 }
@@ -284,6 +296,8 @@ fn run(command: Command) -> Result<bool> {
         Command::DescribeBuild => print(if crate::profile::IS_QUICK { "quick" } else { "optimised" }),
         Command::Server(args) => run_master(*args),
         Command::Image(args) => image::run(&args, &mut say),
+        Command::Node(args) => block_on(node::run(&args, &mut say)),
+        Command::SupportBundle(args) => block_on(support_bundle::run(args, &mut say)),
         Command::NodeDns => node_agent_network::dns::process::run().map_err(Into::into),
         Command::NodeWireguard { device, socket } => {
             node_agent_wireguard::userspace::run(&device, &socket).map_err(Into::into)

@@ -65,6 +65,7 @@ mod names;
 #[path = "behind_nat/site.rs"]
 mod nat_site;
 mod network_policies;
+mod node_debugging;
 mod outside;
 mod packages;
 mod packaging;

@@ -77,6 +77,24 @@ struct Report {
 
 /// Runs the checks and prints the report. Returns whether all could be made, and none failed.
 pub async fn run(args: DoctorArgs, say: &mut dyn FnMut(&str)) -> Result<bool> {
+    let report = check(&args).await?;
+    say(&match args.output {
+        Output::Json => serde_json::to_string_pretty(&report)?,
+        Output::Table => report.text(args.hardened),
+    });
+    Ok(report.ok)
+}
+
+/// The report without the analysis of the objects and the check of the configuration file, which quote what may be secret.
+pub(crate) async fn for_bundle(target: TargetArgs) -> Result<String> {
+    let args =
+        DoctorArgs { role: None, target, nodes: Vec::new(), hardened: false, output: Output::Table, problems: None };
+    let mut report = check(&args).await?;
+    report.machine.0.retain(|finding| finding.check != "config");
+    Ok(report.text(false))
+}
+
+async fn check(args: &DoctorArgs) -> Result<Report> {
     let mut report = Report::default();
     let dir = args.target.dir.as_deref();
     match args.role {
@@ -87,18 +105,14 @@ pub async fn run(args: DoctorArgs, say: &mut dyn FnMut(&str)) -> Result<bool> {
                     let role = if machine::has_agent(None) { Role::Server } else { Role::ServerOnly };
                     report.machine = machine::check(role, Some(dir)).await;
                 }
-                check_cluster(&connection, &args, &mut report).await?;
+                check_cluster(&connection, args, &mut report).await?;
             }
-            Err(error) => without_cluster(&args, error, &mut report).await?,
+            Err(error) => without_cluster(args, error, &mut report).await?,
         },
     }
     let failed = report.machine.failed() || report.cluster.failed() || args.hardened && report.hardening.failed();
     report.ok = !failed && report.unchecked.is_empty();
-    say(&match args.output {
-        Output::Json => serde_json::to_string_pretty(&report)?,
-        Output::Table => report.text(args.hardened),
-    });
-    Ok(report.ok)
+    Ok(report)
 }
 
 /// Checks the machine instead, unless the user named a cluster or has one that cannot be used.

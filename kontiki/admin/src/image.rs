@@ -19,7 +19,7 @@ use node_agent_runtime::image::{Inventory, Listed};
 use serde::Serialize;
 
 /// Where to look without `--dir`, if there is no local cluster.
-const AGENT_DIR: &str = "/var/lib/kontiki/agent";
+pub(crate) const AGENT_DIR: &str = "/var/lib/kontiki/agent";
 
 /// Flags of `kontiki image`.
 #[derive(Args, Clone, Debug)]

@@ -19,6 +19,11 @@ kontiki why
 kontiki why deployment/web -n shop
 kontiki doctor
 sudo kontiki doctor --role agent
+sudo kontiki node pods
+sudo kontiki node logs web -n shop --previous
+sudo kontiki node exec -it web -- sh
+sudo kontiki node stop web -c proxy
+kontiki support-bundle
 kontiki ui --port 8001 --no-browser
 kontiki history deployment/web -n shop
 kontiki store status -o json

@@ -10,7 +10,7 @@ use clap::Command;
 /// Each heading with its commands. A test checks that every visible command is in exactly one.
 const GROUPS: [(&str, &str); 7] = [
     ("Local cluster commands", "up stop down list use save reset"),
-    ("Inspection commands", "status why doctor ui history store monitoring"),
+    ("Inspection commands", "status why doctor ui history store monitoring node support-bundle"),
     ("Machine commands", "install upgrade uninstall master leave image network"),
     ("Access commands", "token kubeconfig revoke rotate renew-authorities"),
     ("Backup commands", "backup volume snapshot recover"),
