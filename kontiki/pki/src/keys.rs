@@ -13,18 +13,14 @@
 
 use std::{fs, path::Path};
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Context as _, Result};
 use kontiki_host::files::{self, Format, PathContext as _};
-use ring::{
-    aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey},
-    hmac,
-};
 use rustls::pki_types::{PrivateKeyDer, pem::PemObject as _};
 use serde::{Deserialize, Serialize};
 
 use crate::{
     certificates::{Authorities, AuthorityPairs, Pair, pem_blocks},
-    random::random,
+    master_key,
 };
 
 /// The row of the store with the newest [`Keys`].
@@ -191,34 +187,14 @@ impl Keys {
 
     /// The value of [`ROW`]: format, nonce, ciphertext.
     pub fn seal(&self, master_key: &[u8; 32]) -> Result<Vec<u8>> {
-        let nonce = random::<NONCE_LEN>()?;
-        let mut sealed = serde_json::to_vec(self)?;
-        cipher(master_key)?
-            .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(ROW), &mut sealed)
-            .map_err(|_| anyhow!("the keys cannot be encrypted"))?;
-        Ok([&[ROW_FORMAT], nonce.as_slice(), &sealed].concat())
+        master_key::seal(master_key, ROW, ROW_FORMAT, serde_json::to_vec(self)?)
     }
 
     /// The keys in a value of [`ROW`], if they are newer than these. After a restore they may be older.
     pub fn newer(&self, row: &[u8], master_key: &[u8; 32]) -> Result<Option<Self>> {
-        let broken = || anyhow!("{ROW} in the store is damaged, or encrypted under another master.key");
-        let (format, rest) = row.split_first().ok_or_else(broken)?;
-        ensure!(*format == ROW_FORMAT, "{ROW} has format {format}, this kontiki knows {ROW_FORMAT}: upgrade it");
-        let (nonce, sealed) = rest.split_first_chunk().ok_or_else(broken)?;
-        let mut sealed = sealed.to_vec();
-        let opened =
-            cipher(master_key)?.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::from(ROW), &mut sealed);
-        let stored: Self = serde_json::from_slice(opened.map_err(|_| broken())?)?;
+        let stored: Self = serde_json::from_slice(&master_key::open(master_key, ROW, ROW_FORMAT, row)?)?;
         Ok((stored.rotation.epoch > self.rotation.epoch).then_some(stored))
     }
-}
-
-/// Under a key of its own, derived from the master key.
-fn cipher(master_key: &[u8; 32]) -> Result<LessSafeKey> {
-    let derived = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, master_key), ROW.as_bytes());
-    let key =
-        UnboundKey::new(&CHACHA20_POLY1305, derived.as_ref()).map_err(|_| anyhow!("the key has a wrong length"))?;
-    Ok(LessSafeKey::new(key))
 }
 
 #[cfg(any(test, feature = "test-util"))]
