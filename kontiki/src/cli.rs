@@ -10,11 +10,12 @@ use anyhow::Result;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use kontiki_access::{cluster::clusters, service_report::Settings};
 use kontiki_admin::{
-    backup, doctor, image,
+    backup, config, doctor, image,
     kubeconfig::{self, KubeconfigArgs},
     master, network, node,
     recover::{self, RecoverArgs},
     revoke::{self, RevokeArgs},
+    rollout::{self, RebootArgs, RestartArgs},
     rotate::{self, RotateArgs},
     snapshot,
     status::{self, StatusArgs},
@@ -79,6 +80,13 @@ enum Command {
     Install(InstallArgs),
     /// Upgrade every master and agent from a package, one at a time; commit that, or roll it back
     Upgrade(UpgradeArgs),
+    /// Show, compare and change the settings that the masters or the nodes share
+    #[command(subcommand)]
+    Config(config::Command),
+    /// Drain and reboot every machine, one at a time
+    Reboot(RebootArgs),
+    /// Restart every master and agent, one at a time; pods keep running
+    Restart(RestartArgs),
     /// Stop this machine's services and remove its pods; data stays unless purged
     Uninstall(UninstallArgs),
     /// Check this machine or a cluster, and name the fix for each problem
@@ -292,6 +300,9 @@ fn run(command: Command) -> Result<bool> {
         Command::Install(args) => block_on(crate::install::run(args, &mut say)),
         Command::Uninstall(args) => block_on(crate::install::uninstall::run(args, &mut say)),
         Command::Upgrade(args) => block_on(upgrade::run(&args, &mut say)),
+        Command::Config(command) => block_on(config::run(command, &mut say)),
+        Command::Reboot(args) => block_on(rollout::reboot(&args, &mut say)),
+        Command::Restart(args) => block_on(rollout::restart(&args, &mut say)),
         Command::DescribeBinary => serde_json::to_string(&Description::own()).map(|it| say(&it)).map_err(Into::into),
         Command::DescribeBuild => print(if crate::profile::IS_QUICK { "quick" } else { "optimised" }),
         Command::Server(args) => run_master(*args),

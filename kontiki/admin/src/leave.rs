@@ -41,7 +41,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// What a master's directory loses, in this order. Without the first it holds no master, so a repeated command deletes the rest.
 const DELETED_FILES: [&str; 5] = ["master.json", "master.key", "rejoining.json", "started", "peers.json"];
-const DELETED_DIRS: [&str; 3] = ["pki", "tokens", "data"];
+const DELETED_DIRS: [&str; 4] = ["pki", "tokens", kontiki_upgrade::settings::keeper::DIR, "data"];
 
 /// Removes the master of this directory from its cluster. It also finishes that for a master that is no member any more.
 pub async fn run(dir: &Path) -> Result<String> {

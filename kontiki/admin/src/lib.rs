@@ -3,6 +3,7 @@
 mod any_master;
 pub mod backup;
 mod cluster;
+pub mod config;
 pub mod doctor;
 pub mod image;
 pub mod kubeconfig;
@@ -21,6 +22,7 @@ pub mod recover;
 pub mod restore;
 mod restore_namespace;
 pub mod revoke;
+pub mod rollout;
 pub mod rotate;
 mod session;
 pub mod snapshot;

@@ -51,13 +51,17 @@ impl AdminArgs {
         self.dir.clone().map_or_else(|| vec![server_dir(), local()], |dir| vec![dir])
     }
 
-    /// A flag of these masters: a `--server-arg` of `kontiki up`, or else a value of this machine's configuration file.
+    /// A flag of these masters: one that they inherit, a `--server-arg` of `kontiki up`, or else a value of this machine's configuration file.
     pub(crate) fn setting(&self, key: &str) -> Option<String> {
         #[derive(serde::Deserialize)]
         struct Settings {
             server_args: Vec<String>,
         }
-        let local = own_master(self).ok().and_then(|own| Cluster::around(&own.dir));
+        let own = own_master(self).ok();
+        if let Some(value) = own.as_ref().and_then(|own| kontiki_upgrade::settings::keeper::inherited(&own.dir, key)) {
+            return Some(value);
+        }
+        let local = own.and_then(|own| Cluster::around(&own.dir));
         let Some(cluster) = local else { return setting(key) };
         let saved: Settings = serde_json::from_slice(&std::fs::read(cluster.dir.join("settings.json")).ok()?).ok()?;
         saved.server_args.iter().find_map(|flag| flag.strip_prefix(&format!("--{key}="))).map(str::to_owned)

@@ -29,7 +29,7 @@ use serde_json::Value;
 use self::{masters::Masters, package::Binary};
 use crate::cluster::into_items;
 
-mod masters;
+pub(crate) mod masters;
 mod package;
 mod progress;
 
@@ -88,7 +88,7 @@ fn output_needs_status(flag: Arg) -> Arg {
     }
 }
 
-fn seconds(text: &str) -> Result<u32, String> {
+pub(crate) fn seconds(text: &str) -> Result<u32, String> {
     u32::try_from(long_duration(text)?.as_secs()).map_err(|error| error.to_string())
 }
 
@@ -174,7 +174,7 @@ async fn save_backup(file: Option<&Path>, masters: &Masters, say: &mut dyn FnMut
     Ok(())
 }
 
-async fn nodes(access: &ApiAccess) -> Result<Vec<Value>> {
+pub(crate) async fn nodes(access: &ApiAccess) -> Result<Vec<Value>> {
     let kube = access.client("kontiki-upgrade").await?;
     let listed = tokio::time::timeout(Duration::from_secs(30), objects::get(&kube, "/api/v1/nodes")).await;
     Ok(into_items(listed.context("the masters do not list the nodes")??))

@@ -23,6 +23,9 @@ pub(crate) const DEFAULT_DIR: &str = "/var/lib/kontiki/agent";
 #[derive(Args, Clone, Debug)]
 #[command(mut_args = flags::with_variable)]
 pub struct AgentArgs {
+    // It must stay the first field.
+    #[command(flatten)]
+    pub(crate) given: kontiki_upgrade::settings::flags::Given,
     /// The configuration file, whose keys are these flags [default: /etc/kontiki/config.yaml, if it exists]
     #[arg(long, value_name = "FILE", env = flags::CONFIG_VARIABLE)]
     pub config: Option<PathBuf>,
@@ -82,9 +85,8 @@ pub struct AgentArgs {
     /// The flags that the node agent defines.
     #[command(flatten)]
     pub options: node_agent::Options,
-    /// Refuse the binaries of `kontiki upgrade`; this machine is then upgraded by hand
-    #[arg(long)]
-    pub(crate) disable_upgrade: bool,
+    #[command(flatten)]
+    pub(crate) follower: kontiki_upgrade::follower::FollowerArgs,
     /// Leave vm.overcommit_memory, kernel.panic and kernel.panic_on_oops alone; otherwise those that are 0 get the kubelet's values
     #[arg(long)]
     pub(crate) protect_kernel_defaults: bool,

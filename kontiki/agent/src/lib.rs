@@ -9,6 +9,7 @@ mod outage;
 mod own_routes;
 mod reservation;
 mod run;
+mod settings;
 mod static_pods;
 mod systemd;
 mod upgrade;

@@ -22,7 +22,7 @@ use crate::{
     args::{AgentArgs, DEFAULT_DIR},
     certificates::{Certificates, Link, Standing, post},
     joining::{own_node, refused_at_first_contact},
-    kernel_parameters, known_masters, outage, own_routes, reservation, static_pods, systemd,
+    kernel_parameters, known_masters, outage, own_routes, reservation, settings, systemd,
     upgrade::{self, NodeLink},
 };
 
@@ -35,11 +35,7 @@ const LEASE_RENEWAL: Duration = Duration::from_secs(3);
 const LEASE_DURATION: Duration = Duration::from_secs(10);
 
 /// Runs until told to end; pods stay.
-pub fn run(mut args: AgentArgs) -> Result<()> {
-    args.options.images.default_private_registry = Some(args.dir.join("registries.yaml"));
-    args.options.pod_manifest_path.get_or_insert_with(|| args.dir.join(static_pods::DIRECTORY));
-    args.options.pod_validator = Some(static_pods::validate);
-    args.options.service.routes = own_routes::router(args.dir.clone());
+pub fn run(args: AgentArgs) -> Result<()> {
     block_on(async {
         let restart = Restart::new(&args.dir, shutdown::on_signal());
         restart.finish(serve(args, &restart).await)
@@ -68,6 +64,10 @@ async fn serve(args: AgentArgs, restart: &Restart) -> Result<()> {
     let _link_guard = link_stop.clone().drop_guard();
     let link = Link::start(known_masters::all(&args.dir, &node)?, &certificates, link_stop)?;
     link.masters.spread_by(&node.name);
+    let Some(args) = stop.run_until_cancelled(settings::resolve(args, &link.client(), restart.settings())).await else {
+        return Ok(());
+    };
+    let args = args?;
     let (serving, verifier) = (certificates.server()?, certificates.verifier()?);
     let client_ca = certificates.trust.authorities.clone().into_bytes();
     let mut config =
@@ -75,6 +75,7 @@ async fn serve(args: AgentArgs, restart: &Restart) -> Result<()> {
     let mut renewal = JoinSet::new();
     let options = &mut config.options;
     options.disabled = args.disabled();
+    options.service.routes = own_routes::router(args.dir.clone());
     options.protection.local_master = reservation::local_master(&args)?;
     options.network.second_node_ip = args.node_address.get(1).copied();
     // An agent with another directory may share the machine with other nodes.
@@ -97,9 +98,11 @@ async fn serve(args: AgentArgs, restart: &Restart) -> Result<()> {
         readiness: readiness.clone(),
         masters: link.masters.clone(),
         last: parking_lot::Mutex::default(),
+        last_check_in: parking_lot::Mutex::default(),
     };
-    let (restart, refuses) = (restart.clone(), args.disable_upgrade);
-    renewal.spawn(async move { match follower::follow(&orders, restart, refuses).await {} });
+    let restart = restart.clone();
+    let follower_args = args.follower.clone();
+    renewal.spawn(async move { match follower::follow(&orders, restart, follower_args).await {} });
     renewal.spawn(certificates.keep(link, serving, verifier));
     let stop = systemd::supervise_agent(&mut options.service, readiness, stop);
     let mut agent = std::pin::pin!(node_agent::run(config, stop.clone()));

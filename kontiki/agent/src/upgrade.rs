@@ -1,4 +1,4 @@
-//! How an agent takes part in `kontiki upgrade`.
+//! How an agent takes part in upgrades and rollouts.
 
 use std::{
     path::{Path, PathBuf},
@@ -14,6 +14,7 @@ use kontiki_upgrade::{
     follower::Link,
     old_masters,
     protocol::{ORDER_PATH, Order, Report},
+    rollout,
 };
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::Instant};
@@ -52,6 +53,14 @@ pub(crate) struct NodeLink {
     pub(crate) masters: Masters,
     /// When the masters were last asked, and their response.
     pub(crate) last: Mutex<Option<(Instant, Option<Order>)>>,
+    /// The last check-in, if its response gave this node nothing to do.
+    pub(crate) last_check_in: Mutex<Option<CheckIn>>,
+}
+
+pub(crate) struct CheckIn {
+    sent: Instant,
+    report: rollout::Report,
+    order: rollout::Order,
 }
 
 impl Link for NodeLink {
@@ -68,6 +77,18 @@ impl Link for NodeLink {
         let asked = Instant::now();
         let order: Option<Order> = post(&self.kube, ORDER_PATH, &report).await?;
         *self.last.lock() = Some((asked, order.clone()));
+        Ok(order)
+    }
+
+    async fn check_in(&self, report: &rollout::Report) -> Result<rollout::Order> {
+        let is_current = |last: &&CheckIn| last.report == *report && !self.masters.may_have_news(Some(last.sent));
+        if let Some(last) = self.last_check_in.lock().as_ref().filter(is_current) {
+            return Ok(last.order.clone());
+        }
+        let sent = Instant::now();
+        let order: rollout::Order = post(&self.kube, rollout::ORDER_PATH, report).await?;
+        let is_idle = order.task.is_none() && order.settings.is_none();
+        *self.last_check_in.lock() = is_idle.then(|| CheckIn { sent, report: report.clone(), order: order.clone() });
         Ok(order)
     }
 

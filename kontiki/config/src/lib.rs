@@ -21,6 +21,7 @@ use kontiki_host::{
     flags::{CONFIG_VARIABLE, with_variable},
 };
 use kontiki_master::ServerArgs;
+use kontiki_upgrade::settings::flags::summary;
 use serde_json::Value;
 
 /// The one key that is no flag of a service: `kontiki install server` reads it.
@@ -220,14 +221,8 @@ fn check(flag: &Arg, value: &str) -> Result<()> {
     parsed.map(drop).map_err(|error| anyhow!(summary(&error).replace(" for '[VALUE]...'", "")))
 }
 
-/// The first paragraph of clap's message, on one line.
-fn summary(error: &clap::Error) -> String {
-    let text = error.to_string();
-    let lines: Vec<&str> = text.lines().take_while(|line| !line.is_empty()).map(str::trim).collect();
-    lines.join(" ").trim_start_matches("error: ").to_owned()
-}
-
-fn unknown_key<'a>(key: &str, known: impl Iterator<Item = &'a String>) -> String {
+/// The error for a key that is none of these, with the likely fix.
+pub fn unknown_key<'a>(key: &str, known: impl Iterator<Item = &'a String>) -> String {
     let plain = key.to_lowercase().replace('_', "-");
     let nearest = known.map(|name| (strsim::levenshtein(plain.trim_start_matches('-'), name), name)).min();
     let advice = match nearest {

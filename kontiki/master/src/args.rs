@@ -45,6 +45,9 @@ const INTERVAL_MIN: Duration = Duration::from_secs(10);
 #[derive(Args, Clone, Debug)]
 #[command(mut_args = flags::with_variable)]
 pub struct ServerArgs {
+    // It must stay the first field.
+    #[command(flatten)]
+    pub(crate) given: kontiki_upgrade::settings::flags::Given,
     /// The configuration file, whose keys are these flags [default: /etc/kontiki/config.yaml, if it exists]
     #[arg(long, value_name = "FILE", env = flags::CONFIG_VARIABLE)]
     pub config: Option<PathBuf>,
@@ -152,9 +155,8 @@ pub struct ServerArgs {
     /// How long old revisions are kept before compaction; at most 500,000 are kept
     #[arg(long, value_name = "DURATION", env = "KONTIKI_AUTO_COMPACTION_RETENTION", default_value = "5m", value_parser = flags::duration)]
     pub(crate) auto_compaction_retention: Duration,
-    /// Refuse the binaries of `kontiki upgrade`; this machine is then upgraded by hand
-    #[arg(long)]
-    pub(crate) disable_upgrade: bool,
+    #[command(flatten)]
+    pub(crate) follower: kontiki_upgrade::follower::FollowerArgs,
     /// For fault tests: a file with this process's clock offset in milliseconds
     #[arg(long, value_name = "FILE", env = clock_offset::VARIABLE, hide = true)]
     pub(crate) clock_ahead: Option<PathBuf>,

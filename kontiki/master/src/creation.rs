@@ -22,6 +22,7 @@ use store::command::FEATURE_LEVEL;
 use crate::{
     args::{self, MasterArgs, ServerArgs},
     certificates::issue_all,
+    own_settings,
 };
 
 /// The address ranges for a new cluster.
@@ -171,7 +172,9 @@ pub(crate) async fn join(args: &ServerArgs, url: &str) -> Result<Master> {
     let mut master = describe(&args.master, unknown, random::random_id()?, false)?;
     master.tie_breaker = args.tie_breaker;
     preview::check(url, &token, Role::Master, Some(master.address), &[]).await?;
+    let shared = own_settings::of_cluster(args, url, &token).await?;
     let admission = ask_admission(&args.dir, &master, url, &token, None).await?;
+    own_settings::inherit(args, shared)?;
     accept(&args.dir, master, admission)
 }
 

@@ -42,6 +42,7 @@ use nodes::RevokedNodes;
 use crate::{
     origin::{Origin, id_text},
     reply::Reply,
+    settings::SharedSettings,
 };
 
 mod nodes;
@@ -67,6 +68,8 @@ pub(crate) struct JoinService {
     pub(crate) settings: Settings,
     /// The key that wraps the encryption keys of Secrets.
     pub(crate) master_key: [u8; 32],
+    /// The settings that masters and nodes inherit.
+    pub(crate) shared: SharedSettings,
 }
 
 /// The routes that a machine without a certificate may use, and those of nodes that have one.
@@ -120,7 +123,10 @@ async fn preview(
         };
         let roster = (role != Role::Node).then(|| service.roster()).transpose()?;
         let addresses = kontiki_host::machine::addresses().map(|(address, _)| address).collect();
-        anyhow::Ok(Preview { ranges: Ranges::of(&service.settings), masters, addresses, roster })
+        // They hold credentials, and a node has come this far without a token.
+        let has_master_token = role == Role::Master && service.calling_node(&request).is_err();
+        let shared_settings = has_master_token.then(|| service.shared.for_new_master()).transpose()?;
+        anyhow::Ok(Preview { ranges: Ranges::of(&service.settings), masters, addresses, roster, shared_settings })
     };
     answer_or_defer(describe.await)
 }

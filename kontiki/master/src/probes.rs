@@ -16,8 +16,13 @@ use tokio::time::Instant;
 use crate::join::JoinService;
 
 /// The rows that the list of masters, a node's trust and its orders are made from.
-const POLLED: [&str; 3] =
-    ["/registry/discovery.k8s.io/endpointslices/default/kubernetes", records::CREDENTIALS, crate::upgrade::PLAN];
+const POLLED: [&str; 5] = [
+    "/registry/discovery.k8s.io/endpointslices/default/kubernetes",
+    records::CREDENTIALS,
+    crate::upgrade::PLAN,
+    crate::upgrade::rollout::PLAN,
+    crate::settings::ROW,
+];
 /// Computing the ETag reads a row of each node.
 const ETAG_LIFE: Duration = Duration::from_millis(150);
 /// The heartbeats that are sent at one instant share a look at the readiness.

@@ -9,6 +9,7 @@
 //! <dir>/tokens/       on the first master: a token for masters and one for nodes
 //! <dir>/backups/      encrypted backups
 //! <dir>/manifests/    objects to keep applied
+//! <dir>/settings/     the last settings that it had from its cluster
 //! <dir>/crashes       how its last runs ended
 //! <dir>/release       the release that last started here
 //! <dir>/data/         the store's
@@ -62,6 +63,7 @@ use crate::{
     volume_backups, zone,
 };
 
+mod settings;
 mod tie_breaker;
 
 /// How one run of a master ended.
@@ -83,7 +85,10 @@ pub fn run(args: ServerArgs) -> Result<()> {
 
 async fn serve_and_rejoin(args: ServerArgs, restart: &Restart) -> Result<()> {
     machine::use_all_descriptors();
-    check_flags(&args)?;
+    // The flags of an existing master are checked together with the settings that it inherits.
+    if !args.dir.join("master.json").exists() {
+        check_flags(&args)?;
+    }
     let _moved = clock_offset::follow(args.clock_ahead.clone());
     let stop = restart.stop();
     if !args.dir.exists() && !args.init && args.join.is_none() {
@@ -102,6 +107,7 @@ async fn serve_and_rejoin(args: ServerArgs, restart: &Restart) -> Result<()> {
     // Whoever waits to be admitted can be told to end, too.
     let Some(found) = stop.run_until_cancelled(own_master(&args)).await else { return Ok(()) };
     let mut master = found?;
+    let args = settings::resolve(args, restart.settings())?;
     address::check_external(&args, master.address)?;
     address::remember(&args.dir, master.address);
     address::remember_external(&args);
@@ -220,6 +226,7 @@ async fn serve(
         keys: watch::Sender::new(keys),
         settings: master.settings.clone(),
         master_key,
+        shared: settings::shared(&store, master, master_key, args, restart.settings()),
     });
     let upgrades = Arc::new(Upgrades { dir: dir.clone(), master: master.clone(), service: join_service.clone() });
     let backups = Arc::new(backups::Local::new(&store, master, master_key, args));
@@ -235,7 +242,7 @@ async fn serve(
     tasks.spawn(report_readiness(api.clone(), args, &stop, &parts));
     tasks.spawn(cluster_status::run(upgrades.clone(), parts.clone()).boxed());
     tasks.spawn(crate::migration::run(upgrades.clone(), parts.clone()).boxed());
-    tasks.spawn(upgrades.run(restart.clone(), args.disable_upgrade, parts.clone()).boxed());
+    tasks.spawn(upgrades.run(restart.clone(), args.follower.clone(), parts.clone()).boxed());
     tasks.spawn(api_vip::run(store.clone(), args.api_vip, master.address, parts.clone()).boxed());
     tasks.spawn(role_events::run(store.role_changes(), api.clone(), master.name.clone(), parts.clone()).boxed());
     tasks.spawn(until_stopped(credentials.run(valid).boxed(), parts.clone()));

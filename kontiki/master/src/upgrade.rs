@@ -10,24 +10,29 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use apiserver::{Fence, MASTERS, UserInfo};
 use kontiki_access::{
     api_access::ApiAccess, culprits::GroupReport, peers::Peers, store_report::MemberReport, target::Target,
 };
 use kontiki_pki::{Pair, identity::Master, keys::Keys, records};
 use kontiki_upgrade::{
-    follower::{self, Link},
+    follower::{self, FollowerArgs, Link},
     launcher::Restart,
     plan::{self, Facts, Phase, Plan, Status, Step},
     programs::Programs,
     protocol::{Order, Report, Request, Service},
 };
+use serde::de::DeserializeOwned;
 use store::{Proposal, Store, etcdserverpb::RequestOp, mvccpb::KeyValue};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::join::JoinService;
+use crate::{components, join::JoinService, last_error::LastError};
 
+mod configure;
+mod drain;
 pub(crate) mod old_peers;
+pub(crate) mod rollout;
 pub(crate) mod routes;
 mod stored_objects;
 
@@ -37,6 +42,8 @@ const REPORTS: &str = "/kontiki/upgrade/reports/";
 /// How often the leader looks at the plan while it moves, and otherwise.
 const MOVING_PAUSE: Duration = Duration::from_millis(250);
 pub(crate) const IDLE_PAUSE: Duration = Duration::from_secs(1);
+/// Who cordons nodes and evicts their pods.
+const USER: &str = "system:kontiki:rollout";
 
 pub(crate) struct Upgrades {
     pub(crate) dir: PathBuf,
@@ -52,10 +59,25 @@ struct Waiting {
     began: jiff::Timestamp,
 }
 
-fn report_row(service: &Service) -> String {
+impl Waiting {
+    /// How long the plan in this row has made no progress.
+    fn elapsed(waiting: Option<&Self>, row: &KeyValue) -> Duration {
+        waiting.filter(|waiting| waiting.what.0 == row.mod_revision).map_or_default(|waiting| waiting.since.elapsed())
+    }
+
+    /// Starts the timer again if the plan or the number of things that it waits for has changed.
+    fn note(waiting: &mut Option<Self>, row: &KeyValue, remaining: usize, now: jiff::Timestamp) {
+        let what = (row.mod_revision, remaining);
+        if waiting.as_ref().is_none_or(|waiting| waiting.what != what) {
+            *waiting = Some(Self { what, since: Instant::now(), began: now });
+        }
+    }
+}
+
+fn report_row(reports: &str, service: &Service) -> String {
     match service {
-        Service::Master(name) => format!("{REPORTS}masters/{name}"),
-        Service::Node(name) => format!("{REPORTS}nodes/{name}"),
+        Service::Master(name) => format!("{reports}masters/{name}"),
+        Service::Node(name) => format!("{reports}nodes/{name}"),
     }
 }
 
@@ -74,7 +96,7 @@ pub(crate) async fn order_for(store: &Store, service: &Service, report: Option<&
     }
     let Some(plan) = stored_plan(store)? else { return Ok(None) };
     if let Some(report) = report.filter(|report| report.attempt == plan.attempt && plan.phase.is_open()) {
-        let (key, value) = (report_row(service), serde_json::to_vec(report)?);
+        let (key, value) = (report_row(REPORTS, service), serde_json::to_vec(report)?);
         if store.view().get(key.as_bytes()).is_none_or(|row| row.value != value) {
             records::write(store, vec![records::put(&key, value)]).await?;
         }
@@ -95,9 +117,17 @@ fn access_to_peers(dir: &Path, keys: &Keys) -> Result<ApiAccess> {
 
 impl Upgrades {
     /// Follows this master's own orders, and leads the upgrade when this master leads the cluster.
-    pub(crate) async fn run(self: Arc<Self>, restart: Restart, refuses: bool, stop: CancellationToken) -> Result<()> {
-        let lead = self.service.api.while_leading(&stop, |_| self.lead());
-        stop.run_until_cancelled(async { tokio::join!(follower::follow(&*self, restart, refuses), lead) }).await;
+    pub(crate) async fn run(
+        self: Arc<Self>,
+        restart: Restart,
+        args: FollowerArgs,
+        stop: CancellationToken,
+    ) -> Result<()> {
+        let lead = self.service.api.while_leading(&stop, |fence| self.lead(fence));
+        stop.run_until_cancelled(async {
+            tokio::join!(follower::follow(&*self, restart, args), lead, self.keep_sharing_edits())
+        })
+        .await;
         Ok(())
     }
 
@@ -127,15 +157,25 @@ impl Upgrades {
 
     /// The facts that the store has, about the upgrade with this ID.
     fn services(&self, id: i64) -> Result<Facts> {
+        let mut facts: Facts = self.facts(REPORTS)?;
+        for (_, report) in &mut facts.services {
+            report.take_if(|report| report.attempt < id);
+        }
+        Ok(facts)
+    }
+
+    /// The services in the order of their turns, each with its row below `reports`.
+    fn facts<R: DeserializeOwned + Default>(&self, reports: &str) -> Result<Facts<R>> {
         let (view, leader) = (self.store().view(), self.store().status().leader);
         let mut members = self.store().members();
         members.sort_by_key(|member| (Some(member.id) == leader, member.name.clone()));
         let nodes = records::rows(&view, records::NODE_OBJECTS)?;
         let nodes = nodes.iter().map(|row| Service::Node(records::name_of(row, records::NODE_OBJECTS)));
         let with_report = |service: Service| {
-            let report =
-                view.get(report_row(&service).as_bytes()).and_then(|row| serde_json::from_slice(&row.value).ok());
-            (service, report.filter(|report: &Report| report.attempt >= id))
+            let report = view
+                .get(report_row(reports, &service).as_bytes())
+                .and_then(|row| serde_json::from_slice(&row.value).ok());
+            (service, report)
         };
         let services = members.into_iter().map(|member| Service::Master(member.name)).chain(nodes).map(with_report);
         Ok(Facts { services: services.collect(), now: apimachinery::clock::now(), ..Facts::default() })
@@ -154,18 +194,49 @@ impl Upgrades {
         Ok(members.filter_map(|it| Some((Service::Master(it.name.clone()), problem(it)?))).collect())
     }
 
-    async fn lead(&self) {
-        let mut waiting = None;
+    async fn lead(&self, fence: Fence) {
+        let kube = components::in_process_as(
+            &self.service.api,
+            UserInfo::new(USER, [MASTERS]),
+            "kontiki-rollout",
+            Some(fence),
+        );
+        let mut upgrade_waiting = None;
+        let mut rollout_waiting = None;
+        let mut last_error = LastError::default();
         loop {
-            let moves = match self.plan_row() {
-                Some(row) => self.advance(&row, &mut waiting).await.unwrap_or_else(|error| {
+            let rolled = self.lead_rollout(&kube, &mut rollout_waiting).await;
+            let is_rolling = rolled.as_ref().is_ok_and(|is_rolling| *is_rolling);
+            last_error.log(rolled.map(drop), "cannot store the shared settings now");
+
+            let moves = match self.plan_row().filter(|_| !is_rolling) {
+                Some(row) => self.advance(&row, &mut upgrade_waiting).await.unwrap_or_else(|error| {
                     tracing::warn!(error = format!("{error:#}"), "cannot advance the upgrade now");
                     false
                 }),
-                None => false,
+                None => {
+                    upgrade_waiting = None;
+                    false
+                }
             };
             sleep(if moves { MOVING_PAUSE } else { IDLE_PAUSE }).await;
         }
+    }
+
+    /// Takes one step of a rollout. True if an upgrade has to wait: it goes first, but only between two turns, so that
+    /// only one service is ever out of order.
+    async fn lead_rollout(&self, kube: &kube::Client, waiting: &mut Option<Waiting>) -> Result<bool> {
+        let Some((row, plan)) = self.rollout()?.filter(|(_, plan)| plan.is_moving()) else {
+            return self.service.shared.adopt().await.map(|()| false);
+        };
+        if plan.turn.is_none() && self.plan()?.is_some_and(|upgrade| upgrade.is_moving()) {
+            *waiting = None;
+            return Ok(false);
+        }
+        if let Err(error) = self.roll(&row, &plan, kube, waiting).await {
+            tracing::warn!(error = format!("{error:#}"), "cannot advance the {} now", plan.action);
+        }
+        Ok(true)
     }
 
     /// Takes one step. True if another is likely soon.
@@ -175,8 +246,8 @@ impl Upgrades {
             return Ok(false);
         }
         let mut facts = self.services(plan.id)?;
+        facts.waited = Waiting::elapsed(waiting.as_ref(), row);
         let same_plan = waiting.as_ref().filter(|waiting| waiting.what.0 == row.mod_revision);
-        facts.waited = same_plan.map_or_default(|waiting| waiting.since.elapsed());
         // A commit cannot be undone, so a clock that jumps ahead must not end the trial.
         if let Some(waiting) = same_plan.filter(|_| plan.phase == Phase::Trial) {
             facts.now = facts.now.min(waiting.began.checked_add(facts.waited)?);
@@ -189,10 +260,7 @@ impl Upgrades {
         }
         let next = match step {
             Step::Wait(services) => {
-                let what = (row.mod_revision, services);
-                if waiting.as_ref().is_none_or(|waiting| waiting.what != what) {
-                    *waiting = Some(Waiting { what, since: Instant::now(), began: facts.now });
-                }
+                Waiting::note(waiting, row, services, facts.now);
                 return Ok(plan.is_moving());
             }
             Step::Store(next) => next,
@@ -246,6 +314,10 @@ impl Link for Upgrades {
         order_for(self.store(), &Service::Master(self.master.name.clone()), report).await
     }
 
+    async fn check_in(&self, report: &kontiki_upgrade::rollout::Report) -> Result<kontiki_upgrade::rollout::Order> {
+        self.order_with_settings(&Service::Master(self.master.name.clone()), Some(report)).await
+    }
+
     fn access(&self) -> Result<ApiAccess> {
         access_to_peers(&self.dir, &self.service.keys())
     }
@@ -257,6 +329,7 @@ impl Link for Upgrades {
     fn check_stored_data(&self) -> Result<()> {
         let view = self.store().view();
         old_peers::check_nodes(&view)?;
+        self.check_drift()?;
         stored_objects::check(&view)
     }
 }

@@ -34,6 +34,14 @@ sudo kontiki install server --join https://10.0.0.1:6443 --token @master.token
 sudo kontiki install agent --join https://10.0.0.1:6443 --token @node.token
 sudo kontiki upgrade kontiki.deb
 sudo kontiki upgrade --commit
+kontiki config show
+kontiki config diff
+kontiki config get audit-policy-file
+kontiki config set audit-policy-file=audit.yaml audit-log-maxage=30
+kontiki config unset audit-log-maxage
+kontiki reboot
+kontiki reboot --cancel
+kontiki restart m1 w2
 sudo kontiki uninstall
 kontiki master list
 kontiki master remove m3

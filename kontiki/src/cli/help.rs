@@ -11,7 +11,7 @@ use clap::Command;
 const GROUPS: [(&str, &str); 7] = [
     ("Local cluster commands", "up stop down list use save reset"),
     ("Inspection commands", "status why doctor ui history store monitoring node support-bundle"),
-    ("Machine commands", "install upgrade uninstall master leave image network"),
+    ("Machine commands", "install upgrade config reboot restart uninstall master leave image network"),
     ("Access commands", "token kubeconfig revoke rotate renew-authorities"),
     ("Backup commands", "backup volume snapshot recover"),
     ("Testing commands", "chaos simulate envtest"),

@@ -1,11 +1,11 @@
 //! What `install` leaves for its user: a kubeconfig for root on a master, and the lines for the next machines.
 
-use std::{fs, net::SocketAddr, os::unix::fs::MetadataExt as _, path::Path};
+use std::{collections::BTreeSet, fs, net::SocketAddr, os::unix::fs::MetadataExt as _, path::Path};
 
 use anyhow::{Context as _, Result};
 use client::control_plane::LABEL;
 use kontiki_access::admin::Admin;
-use kontiki_config::{Config, Service};
+use kontiki_config::Service;
 use kontiki_host::files;
 use kontiki_master::ServerArgs;
 use kontiki_pki::{
@@ -13,6 +13,7 @@ use kontiki_pki::{
     join::token::{Record, Role, Token},
     records::TOKENS,
 };
+use kontiki_upgrade::settings::keeper;
 use kube::{
     ResourceExt as _,
     api::{Patch, PatchParams},
@@ -24,7 +25,6 @@ use super::{
     Manager, Plan,
     readiness::{Connection, REQUEST_TIMEOUT},
     services::LOG_DIR,
-    shared_flags,
 };
 
 const KUBECONFIG: &str = "/etc/kontiki/kubeconfig";
@@ -50,6 +50,12 @@ pub(super) async fn finish(plan: &Plan, manager: &Manager, say: &mut dyn FnMut(&
             open.display()
         ));
     }
+    let overridden = Service::ALL.into_iter().filter_map(|service| plan.dir(service).ok()).flat_map(keeper::overridden);
+    for key in BTreeSet::from_iter(overridden).iter().filter(|key| plan.config.0.contains_key(*key)) {
+        say(&format!(
+            "warning: --{key} has no effect here, since the cluster's setting has changed: see `kontiki config show`"
+        ));
+    }
     let Some(args) = plan.full_master() else { return Ok(()) };
     let master = Master::load(&args.dir)?.context("the master's identity is gone")?;
     if let Some(node) = plan.agent.as_ref().map(|agent| Node::load(&agent.dir)).transpose()?.flatten() {
@@ -72,7 +78,7 @@ pub(super) async fn finish(plan: &Plan, manager: &Manager, say: &mut dyn FnMut(&
         if write_kubeconfig(&args.dir, &master)? { String::new() } else { format!(" --kubeconfig {KUBECONFIG}") };
     say(&format!("\nUse the cluster on this machine:\n  sudo kubectl{flag} get nodes"));
     say("Or from another machine, with this file:\n  sudo kontiki kubeconfig > admin.yaml");
-    say(&join_lines(&plan.config, args, &master).await);
+    say(&join_lines(args, &master).await);
     super::backups::advice(plan, args).await.iter().for_each(|advice| say(advice));
     Ok(())
 }
@@ -111,15 +117,15 @@ pub(super) fn remove_kubeconfig() -> Result<()> {
 }
 
 /// The commands for further machines. The shell's own `echo` keeps the token out of the process list.
-async fn join_lines(config: &Config, args: &ServerArgs, master: &Master) -> String {
+async fn join_lines(args: &ServerArgs, master: &Master) -> String {
     let url = master.url(master.ports.api);
     let mut text = String::new();
     for (role, file, service, what) in [
         (Role::Master, "master", Service::Server, "Add a master (three tolerate one failure)"),
         (Role::Node, "node", Service::Agent, "Add a node"),
     ] {
-        let (flags, service) = (shared_flags::flags(config, service), service.name());
-        let line = |token: &str| format!("echo {token} | sudo kontiki install {service} --join {url} --token -{flags}");
+        let service = service.name();
+        let line = |token: &str| format!("echo {token} | sudo kontiki install {service} --join {url} --token -");
         text.push_str(&match first_token(&args.dir, file, role).await {
             Some(token) => format!("\n{what}:\n  {}", line(&token.to_string())),
             None => {
@@ -130,10 +136,6 @@ async fn join_lines(config: &Config, args: &ServerArgs, master: &Master) -> Stri
     if let Some(external) = args.external_address {
         let url = format!("https://{}", SocketAddr::new(external, master.ports.api));
         text.push_str(&format!("\nA node outside this network uses --join {url}"));
-    }
-    let files = shared_flags::files(config);
-    if !files.is_empty() {
-        text.push_str(&format!("\nFirst copy these files to a new master: {}", files.join(", ")));
     }
     text
 }

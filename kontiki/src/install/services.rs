@@ -21,6 +21,7 @@ use kontiki_host::{
 };
 use kontiki_local_cluster::program;
 use kontiki_master::ServerArgs;
+use kontiki_upgrade::settings::keeper;
 use nix::sys::signal::Signal;
 use tokio::time::{Instant, sleep};
 
@@ -83,7 +84,9 @@ impl Manager {
         // A mistake in the file is reported by whoever needs the rest of it.
         let file = Config::read(Path::new(kontiki_host::config_file::PATH)).ok().flatten();
         let master = file.and_then(|(_, config)| config.args_of::<ServerArgs>(Service::Server).ok());
-        let shutdown_delay = master.map_or_default(|args| args.shutdown_delay_duration);
+        let inherited = |args: &ServerArgs| keeper::inherited(&args.dir, "shutdown-delay-duration");
+        let inherited = master.as_ref().and_then(inherited).and_then(|text| apimachinery::duration::parse(&text).ok());
+        let shutdown_delay = inherited.or(master.map(|args| args.shutdown_delay_duration)).unwrap_or_default();
         Ok(Self { has_systemd, program, shutdown_delay })
     }
 

@@ -11,7 +11,7 @@ use super::{STAMP, args::InstallArgs, shared_flags};
 /// The key of `--tie-breaker`.
 pub(super) const KEY: &str = "tie-breaker";
 /// The keys of `kontiki server` that have an effect on a tie-breaker. `init` gets a refusal of its own.
-const APPLICABLE: [&str; 16] = [
+const APPLICABLE: [&str; 17] = [
     "advertise-address",
     "client-port",
     "clock-ahead",
@@ -24,6 +24,7 @@ const APPLICABLE: [&str; 16] = [
     "peer",
     "peer-port",
     "quota-backend-bytes",
+    "reboot-command",
     "server-dir",
     KEY,
     "token",

@@ -3,6 +3,7 @@
 use std::{convert::Infallible, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result};
+use clap::{Args, builder::NonEmptyStringValueParser};
 use futures_util::TryStreamExt as _;
 use http_body_util::BodyExt as _;
 use kontiki_access::api_access::ApiAccess;
@@ -13,9 +14,12 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::{
     launcher::{Restart, is_test_run},
     programs::{OWN_FILE, Programs, ReceiveError},
-    protocol::{Description, Digest, Order, PROGRAMS_PATH, Report, Task, architecture},
+    protocol::{Description, Digest, Order, PROGRAMS_PATH, Report, Task, architecture, failure_text},
+    rollout,
     state::{Binary, State},
 };
+
+mod turns;
 
 /// How often a service asks for its order while an upgrade moves.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -26,7 +30,6 @@ const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 const READY_FOR: Duration = Duration::from_secs(3);
 /// A run of this length is not part of a crash loop.
 const STABLE_AFTER: Duration = Duration::from_secs(60);
-const FAILURE_CHARS_MAX: usize = 500;
 
 /// What differs between a master and an agent.
 pub trait Link: Sync {
@@ -37,6 +40,9 @@ pub trait Link: Sync {
 
     /// Delivers the report, if there is one, and returns the order, if there has ever been an upgrade.
     fn exchange(&self, report: Option<&Report>) -> impl Future<Output = Result<Option<Order>>> + Send;
+
+    /// The same for the rollouts of settings, restarts and reboots.
+    fn check_in(&self, report: &rollout::Report) -> impl Future<Output = Result<rollout::Order>> + Send;
 
     /// The masters to download from.
     fn access(&self) -> Result<ApiAccess>;
@@ -50,11 +56,22 @@ pub trait Link: Sync {
     }
 }
 
-/// Follows orders until one of them restarts the service. With `refuses`, it neither downloads nor runs another binary.
-pub async fn follow(link: &impl Link, restart: Restart, refuses: bool) -> Infallible {
+/// The flags by which a machine decides what its cluster may do to it. They are never shared.
+#[derive(Args, Clone, Debug)]
+pub struct FollowerArgs {
+    /// Refuse the binaries of `kontiki upgrade`; this machine is then upgraded by hand
+    #[arg(long)]
+    disable_upgrade: bool,
+    /// The shell command by which `kontiki reboot` reboots this machine [default: systemctl reboot, for a service of systemd]
+    #[arg(long, value_name = "COMMAND", value_parser = NonEmptyStringValueParser::new())]
+    reboot_command: Option<String>,
+}
+
+/// Follows orders until one of them restarts the service.
+pub async fn follow(link: &impl Link, restart: Restart, args: FollowerArgs) -> Infallible {
     let programs = restart.programs.clone();
     if is_test_run() {
-        prove_ready(link).await;
+        prove_ready(link, true).await;
         let recorded = match link.check_stored_data() {
             Ok(()) => {
                 tracing::info!("this binary has passed its test run, and restarts in place of the former");
@@ -66,28 +83,30 @@ pub async fn follow(link: &impl Link, restart: Restart, refuses: bool) -> Infall
             tracing::error!(error = format!("{error:#}"), "cannot record the result of this test run");
         }
     } else {
-        Follower { link, programs, refuses, own: None, fetched: None, failure: None, cleaned: None }.run().await;
+        let refuses = args.disable_upgrade;
+        let upgrades = Follower { link, programs, refuses, own: None, fetched: None, failure: None, cleaned: None };
+        tokio::select! {
+            () = upgrades.run() => {}
+            () = turns::run(link, restart.settings(), args.reboot_command.as_deref()) => restart.keep_binary(),
+        }
     }
     restart.begin();
     std::future::pending().await
 }
 
-/// Returns when the service has been ready, and able to get orders, for a while.
-async fn prove_ready(link: &impl Link) {
+/// Returns when the service has been ready for a while, and with `needs_orders` also able to get those of an upgrade.
+async fn prove_ready(link: &impl Link, needs_orders: bool) {
     let mut since = None;
     loop {
-        let works = matches!(timeout(EXCHANGE_TIMEOUT, link.exchange(None)).await, Ok(Ok(Some(_)))) && link.is_ready();
+        let has_orders =
+            !needs_orders || matches!(timeout(EXCHANGE_TIMEOUT, link.exchange(None)).await, Ok(Ok(Some(_))));
+        let works = has_orders && link.is_ready();
         since = works.then(|| since.unwrap_or_else(Instant::now));
         if since.is_some_and(|since| since.elapsed() >= READY_FOR) {
             return;
         }
         sleep(PAUSE).await;
     }
-}
-
-/// An error as a report carries it.
-fn failure_text(error: &anyhow::Error) -> String {
-    format!("{error:#}").chars().take(FAILURE_CHARS_MAX).collect()
 }
 
 struct Follower<'a, L> {

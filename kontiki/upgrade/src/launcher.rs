@@ -2,7 +2,17 @@
 //!
 //! A new binary first has a test run as a child of the former one. Only if it becomes ready does it replace that process.
 
-use std::{env, fs, os::unix::process::CommandExt as _, path::Path, process::Command, time::Duration};
+use std::{
+    env, fs,
+    os::unix::process::CommandExt as _,
+    path::{Path, PathBuf},
+    process::Command,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use anyhow::{Context as _, Result};
 use kontiki_host::{runtime::block_on, shutdown, systemd};
@@ -19,7 +29,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     programs::{OWN_FILE, Programs},
-    protocol::{Description, Digest, LOWEST_FEATURE_LEVEL},
+    protocol::{Description, Digest, LOWEST_FEATURE_LEVEL, failure_text},
+    settings::keeper::Keeper,
     state::{Binary, State},
 };
 
@@ -32,7 +43,8 @@ pub fn service_manager() -> u32 {
     env::var(MANAGER_VARIABLE).ok().and_then(|id| id.parse().ok()).unwrap_or_else(std::os::unix::process::parent_id)
 }
 
-pub(crate) fn is_test_run() -> bool {
+/// Whether this process is the test run of a new binary.
+pub fn is_test_run() -> bool {
     env::var_os(MANAGER_VARIABLE).is_some()
 }
 
@@ -45,13 +57,13 @@ pub fn launch(service_dir: &Path) -> Result<bool> {
         let state = State::update(&programs.dir, State::reject_unsupported_upgrade)?;
         return Ok(state.candidate.is_some());
     }
+    reap_inherited_children();
     if !programs.dir.is_dir() {
         return Ok(true);
     }
     let remedy = || format!("to run the installed binary instead, remove {}", programs.dir.display());
     let mut state = State::load(&programs.dir).with_context(remedy)?;
     if programs.running().is_some() {
-        reap_inherited_children();
         if let Some(candidate) = &state.candidate {
             let goes_on = block_on(test_run(&programs, &candidate.digest, state.timeout_seconds))?;
             return if goes_on { Err(execute_selected(&programs)) } else { Ok(false) };
@@ -92,6 +104,14 @@ fn execute_selected(programs: &Programs) -> anyhow::Error {
         Ok(selected) => execute(programs, &selected),
         Err(error) => error,
     }
+}
+
+/// Starts this program again from its path, where a package may have replaced it. Returns only if it fails.
+fn execute_own() -> anyhow::Error {
+    let path = env::current_exe().map(|path| PathBuf::from(path.to_string_lossy().trim_end_matches(" (deleted)")));
+    let path = path.ok().filter(|path| path.exists()).unwrap_or_else(|| OWN_FILE.into());
+    let error = Command::new(&path).args(env::args_os().skip(1)).exec();
+    anyhow::Error::from(error).context(format!("cannot run {}", path.display()))
 }
 
 /// Runs the candidate, which selects itself once it is ready, and exits. False if this process was told to end.
@@ -138,10 +158,12 @@ fn reap_inherited_children() {
     }
 }
 
-/// Lets an upgrade stop a service as a signal does, and then start it again.
+/// Lets an upgrade or a rollout stop a service as a signal does, and then start it again.
 #[derive(Clone, Debug)]
 pub struct Restart {
     pub(crate) programs: Programs,
+    settings: Arc<Keeper>,
+    keeps_binary: Arc<AtomicBool>,
     signal: CancellationToken,
     stop: CancellationToken,
 }
@@ -149,7 +171,24 @@ pub struct Restart {
 impl Restart {
     /// For the service in this directory, which ends for good at `signal`.
     pub fn new(service_dir: &Path, signal: CancellationToken) -> Self {
-        Self { programs: Programs::of(service_dir), stop: signal.child_token(), signal }
+        let settings = Arc::new(Keeper::new(service_dir));
+        Self {
+            programs: Programs::of(service_dir),
+            settings,
+            keeps_binary: Arc::default(),
+            stop: signal.child_token(),
+            signal,
+        }
+    }
+
+    /// The service's settings.
+    pub fn settings(&self) -> &Arc<Keeper> {
+        &self.settings
+    }
+
+    /// The coming restart is no upgrade.
+    pub(crate) fn keep_binary(&self) {
+        self.keeps_binary.store(true, Ordering::Relaxed);
     }
 
     /// Tells the service to stop, for either reason.
@@ -163,7 +202,15 @@ impl Restart {
     }
 
     /// Called with the result of the stopped service. If an upgrade stopped it, this process becomes the selected binary.
+    /// If it has failed with new settings, it starts again with the last ones, so that no service manager is needed for that.
     pub fn finish(&self, ended: Result<()>) -> Result<()> {
+        if let Err(error) = &ended
+            && self.settings.trial().is_some()
+            && self.settings.fail_turn(&failure_text(error))
+        {
+            self.keep_binary();
+            self.begin();
+        }
         if is_test_run() || !self.stop.is_cancelled() {
             return ended;
         }
@@ -175,6 +222,6 @@ impl Restart {
         if let Err(error) = ended {
             tracing::warn!(error = format!("{error:#}"), "the service did not stop cleanly");
         }
-        Err(execute_selected(&self.programs))
+        Err(if self.keeps_binary.load(Ordering::Relaxed) { execute_own() } else { execute_selected(&self.programs) })
     }
 }

@@ -77,12 +77,12 @@ pub struct Plan {
 
 /// The cluster, as a master sees it.
 #[derive(Debug, Default)]
-pub struct Facts {
-    /// The masters with the leader last, then the nodes; each with its last report of this upgrade.
-    pub services: Vec<(Service, Option<Report>)>,
+pub struct Facts<R = Report> {
+    /// The masters with the leader last, then the nodes; each with its last report.
+    pub services: Vec<(Service, Option<R>)>,
     /// The masters that the cluster cannot count on now, each with a sentence that says why.
     pub problems: Vec<(Service, String)>,
-    /// How long the upgrade has made no progress.
+    /// How long the plan has made no progress.
     pub waited: Duration,
     /// The time of day.
     pub now: Timestamp,
@@ -215,8 +215,8 @@ fn master_with<'a>(services: &[Reported<'a>], fits: impl Fn(Option<&Report>) -> 
     found.map(|(master, _)| *master)
 }
 
-impl Facts {
-    fn report(&self, service: &Service) -> Option<&Report> {
+impl<R> Facts<R> {
+    pub(crate) fn report(&self, service: &Service) -> Option<&R> {
         self.services.iter().find(|(other, _)| other == service)?.1.as_ref()
     }
 }

@@ -26,6 +26,12 @@ pub const PROGRAMS_PATH: &str = "/kontiki-binaries/v1/";
 pub const DESCRIBE_COMMAND: &str = "describe-binary";
 /// The size of the largest binary.
 pub const PROGRAM_BYTES_MAX: u64 = 1 << 30;
+const FAILURE_CHARS_MAX: usize = 500;
+
+/// An error as a report carries it.
+pub(crate) fn failure_text(error: &anyhow::Error) -> String {
+    format!("{error:#}").chars().take(FAILURE_CHARS_MAX).collect()
+}
 
 /// A SHA-256 checksum in lowercase hexadecimal digits, and so a safe file name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -112,13 +118,21 @@ impl Description {
 }
 
 /// One process that an upgrade restarts. A machine may have both.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Service {
     /// The master of this name.
     Master(String),
     /// The agent of this node.
     Node(String),
+}
+
+impl Service {
+    /// The name of its machine.
+    pub fn name(&self) -> &str {
+        let (Self::Master(name) | Self::Node(name)) = self;
+        name
+    }
 }
 
 impl fmt::Display for Service {

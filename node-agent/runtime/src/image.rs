@@ -70,7 +70,7 @@ pub use platform::architecture;
 pub use progress::Progress;
 pub use providers::CredentialProviders;
 use registries::Registries;
-pub use registries::decode_auth;
+pub use registries::{check_registries, decode_auth};
 use registry::Report;
 use store::Store;
 

@@ -41,7 +41,7 @@ const EDGES: &str = "
     kontiki-backup: apimachinery kontiki-host kontiki-pki;
     kontiki-chaos: apimachinery client client-base kontiki-access kontiki-host kontiki-local-cluster kontiki-proxy linux
         node-agent-network node-agent-runtime proto;
-    kontiki-config: apimachinery kontiki-access kontiki-agent kontiki-host kontiki-master;
+    kontiki-config: apimachinery kontiki-access kontiki-agent kontiki-host kontiki-master kontiki-upgrade;
     kontiki-host: apimachinery;
     kontiki-inspect: api apimachinery client client-base ingress kontiki-access kontiki-admin kontiki-api kontiki-host
         node-agent-network scheduler store;

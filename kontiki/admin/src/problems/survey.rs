@@ -158,14 +158,16 @@ impl Survey {
             let agents = nodes::ask_agents(&kube, &objects, &self.sick_masters, timeouts.request);
             Ok(tokio::join!(encryption::check(&kube, &objects), agents))
         };
-        let ((crashing, of_notices), (upgrade, of_upgrade), of_nodes) = tokio::join!(
+        let ((crashing, of_notices), (upgrade, of_upgrade), of_rollout, of_nodes) = tokio::join!(
             notices::check(&kube, store),
             upgrade::check(direct.clone(), store),
+            upgrade::check_rollout(direct.clone()),
             within(timeouts.total, of_nodes)
         );
         (self.crashing, self.upgrade) = (crashing, upgrade);
         self.checks.extend(of_notices);
         self.checks.push(of_upgrade);
+        self.checks.extend(of_rollout);
         match of_nodes {
             Ok((of_encryption, mut agents)) => {
                 self.checks.extend(of_encryption);

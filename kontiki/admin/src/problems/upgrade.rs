@@ -1,10 +1,15 @@
-//! The check of the latest upgrade.
+//! The checks of the latest upgrade and the latest rollout.
 
 use std::time::Duration;
 
 use kontiki_access::{api_access::ApiAccess, store_report::StoreReport};
 use kontiki_preflight::Finding;
-use kontiki_upgrade::summary::{Summary, Verdict};
+use kontiki_upgrade::{
+    rollout,
+    summary::{Summary, Verdict},
+};
+
+use crate::upgrade::masters::Masters;
 
 const NAME: &str = "upgrade";
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -14,6 +19,19 @@ pub(super) async fn check(access: ApiAccess, store: &StoreReport) -> (Option<Sum
         Ok(summary) => (Some(summary.clone()), judge(summary)),
         Err(error) => (None, Finding::skipped(NAME, format!("{error:#}"))),
     }
+}
+
+/// A rollout that has stopped, or masters with different settings. The other checks report masters that do not respond.
+pub(super) async fn check_rollout(access: ApiAccess) -> Option<Finding> {
+    let status = async { Masters::of(access).await?.get::<rollout::Status>(rollout::PATH).await };
+    let status = tokio::time::timeout(TIMEOUT, status).await.ok()?.ok()?;
+    if status.has_drifted {
+        let fix = "give them the same flags; `kontiki config diff` lists the differences";
+        return Some(Finding::failed("settings", "the masters have different settings".to_owned(), fix));
+    }
+    let stopped = status.rollout.filter(|plan| plan.phase == rollout::Phase::Stopped)?;
+    let message = apimachinery::text::printable(&format!("the {} has stopped: {}", stopped.action, stopped.failure?));
+    Some(Finding::failed("rollout", message, "`kontiki restart --status` says how to go on"))
 }
 
 fn judge(Summary { verdict, message, fix, .. }: Summary) -> Finding {

@@ -1,4 +1,4 @@
-//! The requests of `kontiki upgrade`. They go to whichever master responds, since the masters restart meanwhile.
+//! The requests of upgrades and rollouts. They go to whichever master responds, since the masters restart meanwhile.
 
 use std::{fs::File, io::Write as _, net::SocketAddr, path::Path, time::Duration};
 
@@ -14,6 +14,7 @@ use kontiki_upgrade::{
     programs,
     protocol::{PATH, PROGRAMS_PATH, Request, Settings},
 };
+use serde::{Serialize, de::DeserializeOwned};
 use tokio::{task::block_in_place, time::timeout};
 
 use super::package::Binary;
@@ -22,27 +23,35 @@ use crate::{any_master::AnyMaster, snapshot::folder_of};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
-pub(super) struct Masters {
+pub(crate) struct Masters {
     access: ApiAccess,
     any: AnyMaster,
 }
 
 impl Masters {
-    pub(super) async fn of(access: ApiAccess) -> Result<Self> {
+    pub(crate) async fn of(access: ApiAccess) -> Result<Self> {
         Ok(Self { any: AnyMaster::of(&access).await?, access })
     }
 
     pub(super) async fn status(&self) -> Result<Status> {
-        self.any.ask(|address| self.access.get_json(address, PATH)).await
+        self.get(PATH).await
+    }
+
+    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
+        self.any.ask(|address| self.access.get_json(address, path)).await
     }
 
     pub(super) async fn request(&self, request: &Request) -> Result<()> {
-        self.any.ask(async |address| self.post(address, request).await).await
+        self.post(PATH, request).await
     }
 
-    async fn post(&self, address: SocketAddr, request: &Request) -> Result<()> {
+    pub(crate) async fn post(&self, path: &str, request: &impl Serialize) -> Result<()> {
+        self.any.ask(|address| self.post_to(address, path, request)).await
+    }
+
+    async fn post_to(&self, address: SocketAddr, path: &str, request: &impl Serialize) -> Result<()> {
         let body = Full::new(Bytes::from(serde_json::to_vec(request)?));
-        self.access.send(address, Method::POST, PATH, body, REQUEST_TIMEOUT).await.map(drop)
+        self.access.send(address, Method::POST, path, body, REQUEST_TIMEOUT).await.map(drop)
     }
 
     /// Has a master make a backup, and writes it to a new file.
@@ -77,7 +86,7 @@ impl Masters {
                 let path = format!("{PROGRAMS_PATH}{}", binary.digest);
                 self.access.send(address, Method::PUT, &path, body, TRANSFER_TIMEOUT).await?;
             }
-            self.post(address, &request).await
+            self.post_to(address, PATH, &request).await
         };
         self.any.ask(start).await
     }

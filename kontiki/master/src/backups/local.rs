@@ -32,7 +32,6 @@ const DISK_SHARE: u64 = 20;
 const RESERVE_BYTES: u64 = 256 << 20;
 /// The snapshot, while it is being encrypted. The store writes it as `state.unfinished` first.
 const STAGED: [&str; 2] = ["state.snapshot", "state.unfinished"];
-const FILE_MIB_MAX: u64 = 4;
 
 /// What a backup is made from. Its methods block.
 pub(crate) struct Local {
@@ -115,14 +114,7 @@ impl Local {
     fn head(&self) -> Result<Head> {
         let mut files = BTreeMap::new();
         for (key, path) in &self.args.saved_flags.files {
-            // A webhook's kubeconfig is of no use without the certificates and keys that it names.
-            if key.ends_with("-webhook-config-file")
-                && let Ok(whole) = apiserver::read_webhook_config(path)
-            {
-                files.insert(key.clone(), whole);
-                continue;
-            }
-            match File::open(path).and_then(|file| apimachinery::text::read(file, FILE_MIB_MAX)) {
+            match crate::settings::read_setting_file(key, path) {
                 Ok(text) => drop(files.insert(key.clone(), text)),
                 // The state matters more. A restore asks for the file.
                 Err(error) => tracing::warn!(file = %path.display(), %error, "the backup lacks a file"),

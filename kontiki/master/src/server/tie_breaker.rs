@@ -15,9 +15,10 @@ use kontiki_pki::{
     tie_breaker::Grant,
 };
 use kontiki_upgrade::{
-    follower::{self, Link},
+    follower::{self, FollowerArgs, Link},
     launcher::Restart,
     protocol::{Order, Report, Service},
+    rollout,
 };
 use store::{Store, Symptom};
 use tokio::task::JoinSet;
@@ -52,7 +53,7 @@ pub(super) async fn serve(args: &ServerArgs, master: &Master, restart: &Restart,
     let own = TieBreaker { dir: dir.clone(), master: master.clone(), store: store.clone() };
     let chores = [
         own.clone().follow_grants(grant).boxed(),
-        own.clone().follow_upgrades(restart.clone(), args.disable_upgrade).boxed(),
+        own.clone().follow_upgrades(restart.clone(), args.follower.clone()).boxed(),
         rejoin::remember_peers(dir.clone(), master.clone(), store.clone()).boxed(),
     ];
     let parts = CancellationToken::new();
@@ -112,8 +113,8 @@ impl TieBreaker {
         Ok(())
     }
 
-    async fn follow_upgrades(self, restart: Restart, refuses: bool) -> Result<()> {
-        match follower::follow(&self, restart, refuses).await {}
+    async fn follow_upgrades(self, restart: Restart, args: FollowerArgs) -> Result<()> {
+        match follower::follow(&self, restart, args).await {}
     }
 }
 
@@ -123,6 +124,11 @@ impl Link for TieBreaker {
 
     async fn exchange(&self, report: Option<&Report>) -> Result<Option<Order>> {
         upgrade::order_for(&self.store, &Service::Master(self.master.name.clone()), report).await
+    }
+
+    async fn check_in(&self, report: &rollout::Report) -> Result<rollout::Order> {
+        let own = Service::Master(self.master.name.clone());
+        upgrade::rollout::order_for(&self.store, self.master.settings.cluster_id, &own, report).await
     }
 
     fn access(&self) -> Result<ApiAccess> {

@@ -1,5 +1,5 @@
-//! The routes of `kontiki upgrade`. Only administrators change anything; a node gets its own order, and the binaries,
-//! which a tie-breaker gets too.
+//! The routes of `kontiki upgrade`, `config`, `restart` and `reboot`. Only administrators change anything; a node gets its own
+//! orders, the nodes' settings, and the binaries, which a tie-breaker gets too.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,11 +19,12 @@ use kontiki_pki::tie_breaker;
 use kontiki_upgrade::{
     programs::{self, Programs, ReceiveError},
     protocol::{Digest, ORDER_PATH, PATH, PROGRAMS_PATH, Report, Service},
+    rollout, settings,
 };
 use serde::de::DeserializeOwned;
 use tokio::{sync::Semaphore, time::timeout};
 
-use super::{Upgrades, order_for};
+use super::{Upgrades, configure::Author, order_for};
 use crate::{
     admin_routes::body_holding,
     reply::{Failure, Reply},
@@ -44,6 +45,9 @@ pub(crate) fn routes(upgrades: Arc<Upgrades>) -> Router {
     Router::new()
         .route(PATH, get(status).post(decide))
         .route(ORDER_PATH, post(order))
+        .route(rollout::PATH, get(rollout_status).post(decide_rollout))
+        .route(rollout::ORDER_PATH, post(rollout_order))
+        .route(settings::PATH, get(overview).post(change_settings))
         .route(&format!("{PROGRAMS_PATH}{{digest}}"), get(download).put(upload))
         .with_state(Arc::new(Routes { upgrades, downloads: Arc::new(Semaphore::new(DOWNLOADS_MAX)) }))
 }
@@ -58,6 +62,18 @@ impl Routes {
     async fn permit(&self, request: &mut Parts, needed: Permission) -> Result<(), Box<Status>> {
         self.upgrades.service.api.permit(request, needed).await
     }
+
+    async fn read_from_administrator<T: DeserializeOwned>(&self, request: Request, limit: usize) -> Result<T, Failure> {
+        let (mut parts, body) = request.into_parts();
+        self.permit(&mut parts, Permission::Administrator).await?;
+        read(body, limit).await.map_err(Failure::bad_request)
+    }
+}
+
+/// A refusal is a conflict, after which the command asks no other master.
+fn decided(decision: Result<()>) -> Reply {
+    decision.map_err(|refusal| Failure::new(Reason::Conflict, refusal))?;
+    Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 async fn status(State(routes): State<Arc<Routes>>, mut parts: Parts) -> Reply {
@@ -66,11 +82,8 @@ async fn status(State(routes): State<Arc<Routes>>, mut parts: Parts) -> Reply {
 }
 
 async fn decide(State(routes): State<Arc<Routes>>, request: Request) -> Reply {
-    let (mut parts, body) = request.into_parts();
-    routes.permit(&mut parts, Permission::Administrator).await?;
-    let request = read(body, REQUEST_BYTES_MAX).await.map_err(Failure::bad_request)?;
-    routes.upgrades.decide(&request).await?.map_err(|error| Failure::new(Reason::Conflict, error))?;
-    Ok(StatusCode::NO_CONTENT.into_response())
+    let request = routes.read_from_administrator(request, REQUEST_BYTES_MAX).await?;
+    decided(routes.upgrades.decide(&request).await?)
 }
 
 async fn order(State(routes): State<Arc<Routes>>, request: Request) -> Reply {
@@ -79,6 +92,33 @@ async fn order(State(routes): State<Arc<Routes>>, request: Request) -> Reply {
     let report: Option<Report> = read(body, REPORT_BYTES_MAX).await.map_err(Failure::bad_request)?;
     let order = order_for(routes.upgrades.store(), &Service::Node(node), report.as_ref()).await?;
     Ok(Json(order).into_response())
+}
+
+async fn rollout_status(State(routes): State<Arc<Routes>>, mut parts: Parts) -> Reply {
+    routes.permit(&mut parts, Permission::GetPath).await?;
+    Ok(Json(routes.upgrades.rollout_status().await?).into_response())
+}
+
+async fn decide_rollout(State(routes): State<Arc<Routes>>, request: Request) -> Reply {
+    let request = routes.read_from_administrator(request, REQUEST_BYTES_MAX).await?;
+    decided(routes.upgrades.decide_rollout(&request).await?)
+}
+
+async fn rollout_order(State(routes): State<Arc<Routes>>, request: Request) -> Reply {
+    let (parts, body) = request.into_parts();
+    let node = Service::Node(routes.upgrades.service.calling_node_name(&parts.extensions)?);
+    let report: Option<rollout::Report> = read(body, REPORT_BYTES_MAX).await.map_err(Failure::bad_request)?;
+    Ok(Json(routes.upgrades.order_with_settings(&node, report.as_ref()).await?).into_response())
+}
+
+async fn overview(State(routes): State<Arc<Routes>>, mut parts: Parts) -> Reply {
+    routes.permit(&mut parts, Permission::Administrator).await?;
+    Ok(Json(routes.upgrades.overview(parts.uri.query()).await?).into_response())
+}
+
+async fn change_settings(State(routes): State<Arc<Routes>>, request: Request) -> Reply {
+    let changes = routes.read_from_administrator(request, settings::BYTES_MAX).await?;
+    decided(routes.upgrades.change_settings(&changes, Author::Administrator).await?)
 }
 
 async fn upload(State(routes): State<Arc<Routes>>, Path(digest): Path<String>, request: Request) -> Reply {

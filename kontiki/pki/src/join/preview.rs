@@ -41,6 +41,9 @@ pub struct Preview {
     /// For a master: who belongs to the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub roster: Option<Roster>,
+    /// For a machine with a master's token: the settings that the masters share.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shared_settings: Option<serde_json::Value>,
 }
 
 /// What tells a master whether it has lost its place, as a quorum has confirmed it.

@@ -239,6 +239,11 @@ fn given(text: Option<String>) -> Option<String> {
     text.filter(|text| !text.is_empty())
 }
 
+/// Fails if an agent would refuse this file, or one that it names.
+pub fn check_registries(path: &Path) -> Result<(), String> {
+    Registries::read(path, true)?.check_files()
+}
+
 /// The user and password in the `auth` field of a Docker configuration.
 pub fn decode_auth(auth: &str) -> Option<(String, String)> {
     let decoded = STANDARD_NO_PAD.decode(auth.replace(['\r', '\n'], "").trim().trim_end_matches('=')).ok()?;
