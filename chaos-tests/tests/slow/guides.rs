@@ -103,6 +103,7 @@ guides! {
     move_from_k3s
     network_policies
     node_loss
+    operate
     packages
     pod_network
     production
