@@ -32,6 +32,7 @@ pub enum Command {
     Get {
         /// The name of a flag, without the dashes
         key: String,
+        /// The cluster.
         #[command(flatten)]
         target: TargetArgs,
     },
@@ -40,6 +41,7 @@ pub enum Command {
         /// A flag's name and its value; a file is read here. Repeat a key for a list
         #[arg(value_name = "KEY=VALUE", required = true)]
         settings: Vec<String>,
+        /// The cluster.
         #[command(flatten)]
         target: TargetArgs,
     },
@@ -48,6 +50,7 @@ pub enum Command {
         /// The name of a flag, without the dashes
         #[arg(value_name = "KEY", required = true)]
         keys: Vec<String>,
+        /// The cluster.
         #[command(flatten)]
         target: TargetArgs,
     },
