@@ -124,7 +124,8 @@ pub async fn get<T: DeserializeOwned>(kube: &kube::Client, path: &str) -> Result
     Ok(kube.request(http::Request::get(path).body(Vec::new())?).await?)
 }
 
-async fn list(kube: &kube::Client, path: &str) -> Result<Vec<Value>> {
+/// The items of a list.
+pub async fn list(kube: &kube::Client, path: &str) -> Result<Vec<Value>> {
     let mut found: Value = get(kube, path).await.with_context(|| format!("cannot list {path}"))?;
     match UnstructuredList::edit(&mut found).items().make_json().take() {
         Value::Array(items) => Ok(items),

@@ -13,13 +13,15 @@ use kontiki_access::{
     output::Output,
 };
 use kontiki_preflight::{Finding, Findings, Level};
+use kontiki_problems::{
+    list::Finder,
+    nodes,
+    survey::{Survey, Timeouts},
+};
 use serde::Serialize;
 
 use self::matrix::Matrix;
-use crate::{
-    node_loss,
-    problems::{Finder, Survey, Timeouts, nodes},
-};
+use crate::node_loss;
 
 /// Each of them probes all nodes, so the matrix of a larger cluster has only some rows.
 const ROWS_MAX: usize = 64;

@@ -18,8 +18,9 @@ use kontiki_access::{
     store_report::{MemberReport, Role},
     tolerance::Tolerance,
 };
+use kontiki_problems::list::listed;
 
-use crate::{any_master::AnyMaster, problems::listed};
+use crate::any_master::AnyMaster;
 
 /// A master tries for 10 s, and may then wait 5 s to see the change itself.
 const TIMEOUT: Duration = Duration::from_secs(20);

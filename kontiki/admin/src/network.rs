@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use apimachinery::view::{View as _, core::v1::ConfigMap};
 use clap::{Args, Subcommand};
 use http::Method;
 use kontiki_access::{
@@ -13,14 +12,15 @@ use kontiki_access::{
 };
 use kontiki_api::node_network::{CONFIG_MAP, DEFAULT_PORT, ENCRYPTION, Encryption, NAMESPACE, Setting};
 use kontiki_host::{flags::long_duration, text::align};
+use kontiki_problems::{
+    encryption::{setting_in, setting_path},
+    pod_traffic::{PodTraffic, first, ready, shown},
+};
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::{
-    cluster::{Cluster, has_code},
-    pod_traffic::{PodTraffic, first, ready, shown},
-};
+use crate::cluster::{Cluster, has_code};
 
 const POLL: Duration = Duration::from_millis(500);
 /// How long paths may stay down after all nodes have followed: handshakes and the choice of a relay take some seconds.
@@ -83,15 +83,6 @@ pub async fn run(args: NetworkArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
         nodes = wait_for(&cluster, deadline, |nodes| PodTraffic::of(nodes).down == 0).await?;
     }
     conclude(&nodes, wanted, say)
-}
-
-pub(crate) fn setting_path() -> String {
-    format!("/api/v1/namespaces/{NAMESPACE}/configmaps/{CONFIG_MAP}")
-}
-
-/// The setting in a ConfigMap, or the default in null.
-pub(crate) fn setting_in(map: &Value) -> Result<Setting, String> {
-    Setting::parse(ConfigMap::of(map).data().iter())
 }
 
 pub(crate) async fn read_setting(cluster: &Cluster) -> Result<Setting> {
@@ -268,9 +259,9 @@ impl Overview {
 #[cfg(test)]
 mod tests {
     use clap::Command;
+    use kontiki_problems::pod_traffic::sample;
 
     use super::*;
-    use crate::pod_traffic::sample;
 
     fn node(name: &str, report: &Value) -> Node {
         sample(name, &json!({"port": 51830}), report)

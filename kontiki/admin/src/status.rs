@@ -17,15 +17,17 @@ use kontiki_access::{
     tolerance::Tolerance,
 };
 use kontiki_host::{flags::long_duration, release, text::align};
+use kontiki_problems::{
+    list::{Finder, Problems},
+    masters::wrong_clocks,
+    pod_traffic::PodTraffic,
+    survey::{Survey, Timeouts},
+};
 use kontiki_upgrade::summary::Verdict;
 use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::{
-    backup::rehearse,
-    pod_traffic::PodTraffic,
-    problems::{Finder, Problems, Survey, Timeouts, masters::wrong_clocks},
-};
+use crate::backup::rehearse;
 
 mod restart;
 

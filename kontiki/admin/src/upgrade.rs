@@ -15,14 +15,12 @@ use kontiki_access::{
     connection::{Connection, TargetArgs},
     objects,
     output::OutputArgs,
-    store_report::MemberReport,
 };
 use kontiki_host::{flags::long_duration, release};
 use kontiki_upgrade::{
     old_masters,
     plan::Phase,
     protocol::{Digest, Request, Settings},
-    summary::Summary,
 };
 use serde_json::Value;
 
@@ -113,13 +111,6 @@ pub async fn run(args: &UpgradeArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     }
     drop(binaries);
     progress::follow(&masters, say).await
-}
-
-/// The state of the latest upgrade, for `kontiki status` and `kontiki doctor`. It needs a quorum.
-pub(crate) async fn summary(access: ApiAccess, masters: &[MemberReport], limit: Duration) -> Result<Summary> {
-    let status = tokio::time::timeout(limit, async { Masters::of(access).await?.status().await }).await;
-    let status = status.context("the masters do not respond")??;
-    Ok(Summary::of(status.plan.as_ref(), status.feature_level, masters))
 }
 
 fn unpack_all(packages: &[PathBuf], checksums: &[Digest], say: &mut dyn FnMut(&str)) -> Result<Vec<Binary>> {

@@ -11,8 +11,8 @@ use apimachinery::text::printable;
 use futures_util::{StreamExt as _, stream};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use kontiki_access::{api_access::ApiAccess, output::Output};
-use kontiki_admin::problems::{self, Problems};
 use kontiki_host::text::terminal_json;
+use kontiki_problems::{list::Problems, survey};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -102,7 +102,7 @@ async fn list_problems(api: &Api, args: &ObjectArgs, say: &mut dyn FnMut(&str)) 
     Ok(found.passes())
 }
 
-/// The analysis of the objects for `kontiki status` and `kontiki doctor`; a [`Finder`](kontiki_admin::problems::Finder).
+/// The analysis of the objects for `kontiki status` and `kontiki doctor`; a [`Finder`](kontiki_problems::list::Finder).
 pub fn find_problems(access: ApiAccess) -> Pin<Box<dyn Future<Output = Result<Problems>>>> {
     Box::pin(async move {
         let api = Api::of(access).await?;
@@ -134,7 +134,7 @@ pub(crate) async fn problems(api: &Api, namespace: &str) -> Result<overview::Pro
         found = broken_objects(api, "").await;
         Ok(found.as_ref().map_err(Failure::clone)?.summary.clone())
     };
-    let all = problems::find(access, objects).await.map_err(|error| Failure::unavailable(format!("{error:#}")))?;
+    let all = survey::find(access, objects).await.map_err(|error| Failure::unavailable(format!("{error:#}")))?;
     match found {
         Err(failure) if all.items.is_empty() => Err(failure),
         found => Ok(found.unwrap_or_default().within_cluster(all)),

@@ -12,23 +12,17 @@ use client::{
 };
 use jiff::Timestamp;
 use kontiki_access::master_events;
+use kontiki_problems::notice::API_ONLY;
 use store::Store;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
+    components::notice_client,
     crashes::{CrashLoop, Crashes},
-    notice::Notice,
 };
 
-/// What an administrator can do about a master that serves only the API.
-pub const ADVICE: &str = "delete the object that was changed just before the first crash, or give the master more memory; \
-    restart the master to end the wait";
-
-/// The notice that a master serves only the API.
-pub const NOTICE: Notice =
-    Notice { label: "kontiki.io/api-only", component: COMPONENT, user: "system:kontiki:api-only" };
-const COMPONENT: &str = "kontiki-api-only";
+const COMPONENT: &str = API_ONLY.component;
 const POLL: Duration = Duration::from_secs(1);
 /// Crashes are forgotten once everything has run for this long.
 const STABLE: Duration = Duration::from_secs(600);
@@ -44,7 +38,7 @@ pub(crate) struct ApiOnly {
 
 impl ApiOnly {
     pub(crate) fn new(api: &ApiServer, store: &Store, name: &str, stop: &CancellationToken) -> Self {
-        let client = NOTICE.client(api);
+        let client = notice_client(api, &API_ONLY);
         Self {
             api: api.clone(),
             store: store.clone(),
@@ -92,15 +86,16 @@ impl ApiOnly {
             "master {} has crashed {crashes} times, last from {last_cause}, and serves only the API until {until:.0}",
             self.name
         );
-        tracing::error!("{message}: {ADVICE}");
+        let advised = format!("{message}: {}", API_ONLY.advice);
+        tracing::error!("{advised}");
         let mut is_announced = false;
         // The clock may be set in either direction meanwhile.
         while began.elapsed() < *period && apimachinery::clock::now() < until {
             if !is_announced && self.api.is_ready() {
-                match NOTICE.post(&self.client, &self.name, &message).await {
+                match API_ONLY.post(&self.client, &self.name, &message).await {
                     Ok(()) => {
                         is_announced = true;
-                        recorder.record(self.event(Severity::Warning, "APIOnly", format!("{message}: {ADVICE}")));
+                        recorder.record(self.event(Severity::Warning, "APIOnly", advised.clone()));
                     }
                     Err(error) => tracing::warn!(%error, "cannot announce that this master serves only the API"),
                 }
@@ -115,7 +110,7 @@ impl ApiOnly {
     }
 
     async fn withdraw(&self, recorder: &EventRecorder) -> Result<()> {
-        if NOTICE.withdraw(&self.client, &self.name).await? {
+        if API_ONLY.withdraw(&self.client, &self.name).await? {
             let message = format!("master {} runs the controllers and the scheduler again", self.name);
             recorder.record(self.event(Severity::Normal, "APIOnlyEnded", message));
         }
@@ -123,7 +118,7 @@ impl ApiOnly {
     }
 
     async fn hand_over(&self) {
-        let Ok(limited) = NOTICE.list(&self.client).await else { return };
+        let Ok(limited) = API_ONLY.list(&self.client).await else { return };
         for member in self.store.members() {
             let is_healthy = member.name != self.name && limited.iter().all(|(name, _)| *name != member.name);
             if is_healthy && !member.learner && self.store.move_leader(member.id).await.is_ok() {

@@ -24,6 +24,7 @@ use futures_util::{
 };
 use kontiki_api::node_loss::{KUBERNETES_GRACE, MISSED_AFTER};
 use kontiki_pki::{identity::Master, keys::Keys, ranges};
+use kontiki_problems::notice::Notice;
 use store::{Leadership, Store};
 use tokio::{
     runtime::Handle,
@@ -244,6 +245,11 @@ fn progress(store: &Store) -> impl FnMut() -> bool + use<> {
 /// A client with the controllers' rights, which needs no leadership.
 pub(crate) fn reader(api: &ApiServer) -> kube::Client {
     in_process(api, &controllers::IDENTITY, None)
+}
+
+/// The client with which a master posts and withdraws a notice.
+pub(crate) fn notice_client(api: &ApiServer, notice: &Notice) -> kube::Client {
+    in_process_as(api, UserInfo::new(notice.user, [apiserver::MASTERS]), notice.component, None)
 }
 
 fn client_factory(api: &ApiServer, identity: &'static Identity) -> ClientFactory {

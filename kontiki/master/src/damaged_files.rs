@@ -4,25 +4,16 @@ use std::{path::PathBuf, time::Duration};
 
 use anyhow::Result;
 use apiserver::ApiServer;
+use kontiki_problems::notice::DAMAGED_FILES;
 use store::Store;
 
-use crate::notice::Notice;
+use crate::components::notice_client;
 
-/// What an administrator can do about damaged files.
-pub const ADVICE: &str = "keep the master running until the repair is done, and replace its disk if this recurs; see \
-    docs/how-to/masters.md#damaged-files";
-
-/// The notice that a master has found damaged files lately.
-pub const NOTICE: Notice = Notice {
-    label: "kontiki.io/damaged-files",
-    component: "kontiki-damaged-files",
-    user: "system:kontiki:damaged-files",
-};
 const POLL: Duration = Duration::from_secs(2);
 
 /// Keeps the notice posted for as long as the store lists a file.
 pub(crate) async fn report(store: Store, name: String, api: ApiServer) -> Result<()> {
-    let client = NOTICE.client(&api);
+    let client = notice_client(&api, &DAMAGED_FILES);
     let mut reported = None;
     loop {
         store::polls::wait(POLL).await;
@@ -39,9 +30,11 @@ pub(crate) async fn report(store: Store, name: String, api: ApiServer) -> Result
 
 async fn update_notice(files: &[(PathBuf, bool)], name: &str, client: &kube::Client) -> Result<()> {
     if files.is_empty() {
-        return NOTICE.withdraw(client, name).await.map(drop);
+        return DAMAGED_FILES.withdraw(client, name).await.map(drop);
     }
     let state = |is_repaired| if is_repaired { "repaired" } else { "not repaired yet" };
     let files: Vec<_> = files.iter().map(|(path, done)| format!("{} ({})", path.display(), state(*done))).collect();
-    NOTICE.post(client, name, &format!("master {name} found damaged files on its disk: {}", files.join(", "))).await
+    DAMAGED_FILES
+        .post(client, name, &format!("master {name} found damaged files on its disk: {}", files.join(", ")))
+        .await
 }

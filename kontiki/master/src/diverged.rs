@@ -16,23 +16,14 @@ use std::{
 use anyhow::Result;
 use apiserver::ApiServer;
 use kontiki_host::files;
+use kontiki_problems::notice::WRITES_IN_DOUBT;
 use store::{Owner, Status, Store, WritesInDoubt, env::RealDisk};
 
 use crate::{
-    notice::Notice,
+    components::notice_client,
     rejoin::{DIVERGED, IN_DOUBT},
 };
 
-/// What an administrator can do about writes in doubt.
-pub const ADVICE: &str = "repeat the listed changes that matter, then remove that directory; see \
-    docs/how-to/masters.md#after-a-disk-was-rolled-back-or-cloned";
-
-/// The notice that a master keeps data with writes in doubt.
-pub const NOTICE: Notice = Notice {
-    label: "kontiki.io/writes-in-doubt",
-    component: "kontiki-writes-in-doubt",
-    user: "system:kontiki:writes-in-doubt",
-};
 const POLL: Duration = Duration::from_secs(2);
 
 /// Adds the list and the snapshot to the data of a store that has stopped, if it has writes in doubt.
@@ -66,7 +57,7 @@ fn list(writes: &WritesInDoubt) -> String {
 
 /// Keeps the notice posted until the operator has removed every kept copy.
 pub(crate) async fn report(dir: PathBuf, name: String, api: ApiServer) -> Result<()> {
-    let client = NOTICE.client(&api);
+    let client = notice_client(&api, &WRITES_IN_DOUBT);
     loop {
         store::polls::wait(POLL).await;
         if !api.is_ready() {
@@ -84,10 +75,10 @@ pub(crate) async fn report(dir: PathBuf, name: String, api: ApiServer) -> Result
 async fn update_notice(dir: &Path, name: &str, client: &kube::Client) -> Result<bool> {
     let entries = fs::read_dir(dir)?.collect::<Result<Vec<_>, _>>()?;
     let Some(copy) = entries.iter().find(|entry| entry.file_name().to_string_lossy().starts_with(DIVERGED)) else {
-        return NOTICE.withdraw(client, name).await.map(|_| false);
+        return WRITES_IN_DOUBT.withdraw(client, name).await.map(|_| false);
     };
     let list = copy.path().join(IN_DOUBT);
     let message =
         format!("master {name} had acknowledged writes that the cluster may have lost: see {}", list.display());
-    NOTICE.post(client, name, &message).await.map(|()| true)
+    WRITES_IN_DOUBT.post(client, name, &message).await.map(|()| true)
 }

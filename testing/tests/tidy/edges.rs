@@ -32,7 +32,7 @@ const EDGES: &str = "
         node-agent-runtime node-agent-wireguard sys;
     kontiki-access: apimachinery client client-base kontiki-api kontiki-host kontiki-pki proto store;
     kontiki-admin: api apimachinery apiserver client client-base kontiki-access kontiki-agent kontiki-api kontiki-backup
-        kontiki-config kontiki-host kontiki-master kontiki-pki kontiki-preflight kontiki-upgrade node-agent
+        kontiki-config kontiki-host kontiki-master kontiki-pki kontiki-preflight kontiki-problems kontiki-upgrade node-agent
         node-agent-network node-agent-runtime proto scheduler store;
     kontiki-agent: api apimachinery client kontiki-access kontiki-api kontiki-host kontiki-pki kontiki-upgrade
         node-agent;
@@ -43,15 +43,17 @@ const EDGES: &str = "
         node-agent-network node-agent-runtime proto;
     kontiki-config: apimachinery kontiki-access kontiki-agent kontiki-host kontiki-master kontiki-upgrade;
     kontiki-host: apimachinery;
-    kontiki-inspect: api apimachinery client client-base ingress kontiki-access kontiki-admin kontiki-api kontiki-host
+    kontiki-inspect: api apimachinery client client-base ingress kontiki-access kontiki-api kontiki-host kontiki-problems
         node-agent-network scheduler store;
     kontiki-local-cluster: apimachinery apiserver client controllers kontiki-access kontiki-admin kontiki-agent
         kontiki-config kontiki-host kontiki-master kontiki-pki kontiki-preflight kontiki-proxy linux node-agent
         node-agent-network node-agent-runtime sys;
     kontiki-master: api apimachinery apiserver client client-base controllers ingress kontiki-access kontiki-api
-        kontiki-backup kontiki-host kontiki-pki kontiki-upgrade linux proto scheduler store sys;
+        kontiki-backup kontiki-host kontiki-pki kontiki-problems kontiki-upgrade linux proto scheduler store sys;
     kontiki-pki: apimachinery client client-base kontiki-api kontiki-host store;
     kontiki-preflight: apimachinery kontiki-api linux;
+    kontiki-problems: apimachinery apiserver client client-base kontiki-access kontiki-api kontiki-host kontiki-preflight
+        kontiki-upgrade store;
     kontiki-proxy: client ingress kontiki-access kontiki-host kontiki-pki;
     kontiki-shim:;
     kontiki-simulate: apimachinery client kontiki-access kontiki-api kontiki-host;

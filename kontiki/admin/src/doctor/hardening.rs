@@ -12,15 +12,15 @@ use apimachinery::view::{
 use client::control_plane;
 use kontiki_api::node_network::{CONFIG_MAP, Encryption};
 use kontiki_preflight::{Finding, Findings, Level};
+use kontiki_problems::{
+    encryption::setting_in,
+    hosts::{self, Host},
+    list::listed,
+    nodes::{get, refusal},
+};
 use serde_json::Value;
 
 use crate::cluster::into_items;
-use crate::network::setting_in;
-use crate::problems::{
-    hosts::{self, Host},
-    listed,
-    nodes::{get, refusal},
-};
 
 const ENFORCE: &str = "pod-security.kubernetes.io/enforce";
 const BUILT_IN_NAMESPACES: [&str; 4] = ["default", "kube-node-lease", "kube-public", "kube-system"];

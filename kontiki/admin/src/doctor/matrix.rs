@@ -6,13 +6,12 @@ use futures_util::future::join_all;
 use kontiki_access::output::counted;
 use kontiki_host::text::align;
 use kontiki_preflight::{Finding, Level};
-use serde::{Deserialize, Serialize};
-
-use crate::problems::{
+use kontiki_problems::{
     hosts::or_ok,
-    listed,
+    list::listed,
     nodes::{failure, get, refusal},
 };
+use serde::{Deserialize, Serialize};
 
 /// A wider table is not printed; the findings and the JSON output have its content.
 const COLUMNS_MAX: usize = 24;

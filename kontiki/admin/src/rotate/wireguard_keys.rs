@@ -10,13 +10,10 @@ use kontiki_access::{
 };
 use kontiki_api::node_network::KEY_GENERATION;
 use kontiki_host::flags::long_duration;
+use kontiki_problems::pod_traffic::{first, ready, shown};
 use tokio::time::Instant;
 
-use crate::{
-    cluster::Cluster,
-    network,
-    pod_traffic::{first, ready, shown},
-};
+use crate::{cluster::Cluster, network};
 
 /// Flags of `kontiki rotate wireguard-keys`.
 #[derive(Args, Clone, Debug)]
@@ -95,7 +92,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::pod_traffic::sample;
+    use kontiki_problems::pod_traffic::sample;
 
     fn node(name: &str, generations: &[u64]) -> Node {
         let keys: Vec<Value> =

@@ -1,4 +1,4 @@
-//! Finds the broken objects for the [list of problems](kontiki_admin::problems), and shows that list as chains of causes.
+//! Finds the broken objects for the [list of problems](kontiki_problems), and shows that list as chains of causes.
 
 use std::collections::BTreeSet;
 
@@ -6,8 +6,8 @@ use k8s_openapi::{
     api::core::v1::{Node, PersistentVolumeClaim as Claim},
     apimachinery::pkg::apis::meta::v1::OwnerReference,
 };
-use kontiki_admin::problems::{self as summary, Topic};
 use kontiki_api::cluster_status;
+use kontiki_problems::list::{self as summary, Topic};
 use serde::Serialize;
 
 use super::{

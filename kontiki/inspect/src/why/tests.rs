@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::ValueEnum as _;
-use kontiki_admin::problems::Topic;
+use kontiki_problems::list::Topic;
 use serde_json::json;
 
 use super::*;

@@ -6,7 +6,7 @@ use jiff::{SignedDuration, Timestamp};
 use kontiki_host::release;
 use kontiki_preflight::Finding;
 
-use super::listed;
+use crate::list::listed;
 
 const OFFSET_ADVISED: SignedDuration = SignedDuration::from_secs(5);
 /// Half the shortest lifetime of a service account token.
@@ -18,15 +18,17 @@ const EXPIRY_NEAR: SignedDuration = SignedDuration::from_hours(7 * 24);
 
 /// What is known of one master or node.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Host {
+pub struct Host {
     /// Such as `master m1`.
-    pub(crate) name: String,
-    pub(crate) version: Option<String>,
+    pub name: String,
+    /// Its version of Kontiki.
+    pub version: Option<String>,
     /// How far its clock is at least ahead of this machine's.
-    pub(crate) offset: Option<SignedDuration>,
-    pub(crate) certificate_expires: Option<Timestamp>,
+    pub offset: Option<SignedDuration>,
+    /// The end of its serving certificate's validity.
+    pub certificate_expires: Option<Timestamp>,
     /// Those that the hardened configuration has; null if it has not told them.
-    pub(crate) settings: serde_json::Value,
+    pub settings: serde_json::Value,
 }
 
 /// The offset of a clock that showed `time` between `sent` and `received`. Latency is never counted as offset.
@@ -61,7 +63,7 @@ pub(super) fn clocks(hosts: &[Host]) -> Vec<Finding> {
 }
 
 /// `findings`, or else one that says that all is well.
-pub(crate) fn or_ok(findings: Vec<Finding>, check: &'static str, message: String) -> Vec<Finding> {
+pub fn or_ok(findings: Vec<Finding>, check: &'static str, message: String) -> Vec<Finding> {
     if findings.is_empty() { vec![Finding::ok(check, message)] } else { findings }
 }
 

@@ -14,16 +14,13 @@ use kontiki_access::{
     objects::{self, Node},
 };
 use kontiki_preflight::Finding;
-use node_agent_network::network::impairment::{ImpairedPeer, Symptom};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 
-use super::{
-    Problems, Topic,
+use crate::{
     hosts::{self, Host},
-    listed,
+    list::{Problems, Topic, listed},
 };
-use crate::cluster::into_items;
 
 /// An agent's own tests take about 6 s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -41,15 +38,25 @@ struct Identity {
     impaired_peers: Vec<ImpairedPeer>,
 }
 
+/// A node that an agent avoids.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ImpairedPeer {
+    node: String,
+    symptom: String,
+    loss_percent: u8,
+}
+
 /// What an agent tells of itself, and the peers that it avoids.
 type Reply = (Host, Vec<ImpairedPeer>);
 
-pub(crate) async fn get<T: DeserializeOwned>(kube: &kube::Client, path: String) -> Result<T> {
+/// A GET request with a timeout.
+pub async fn get<T: DeserializeOwned>(kube: &kube::Client, path: String) -> Result<T> {
     tokio::time::timeout(REQUEST_TIMEOUT, objects::get(kube, &path)).await.context("timed out")?
 }
 
 /// The HTTP status with which a request was refused, and the reason in words.
-pub(crate) fn refusal(error: &anyhow::Error) -> (Option<u16>, String) {
+pub fn refusal(error: &anyhow::Error) -> (Option<u16>, String) {
     match error.downcast_ref::<kube::Error>() {
         Some(kube::Error::Api(status)) => (Some(status.code), status.message.clone()),
         _ => (None, format!("{error:#}")),
@@ -57,13 +64,14 @@ pub(crate) fn refusal(error: &anyhow::Error) -> (Option<u16>, String) {
 }
 
 /// A failure at `places`. The agent's `diagnosis` has the cause and what to do, and is shown whole.
-pub(crate) fn failure(check: &'static str, places: &[String], what: &str, diagnosis: &str) -> Finding {
+pub fn failure(check: &'static str, places: &[String], what: &str, diagnosis: &str) -> Finding {
     Finding::failed(check, format!("{}: {what}", listed(places)), diagnosis)
 }
 
 pub(super) async fn list(kube: &kube::Client) -> Result<Vec<Value>> {
     // Simulated nodes have no agent.
-    get(kube, format!("/api/v1/nodes?labelSelector=%21{}", client::simulated::LABEL)).await.map(into_items)
+    let path = format!("/api/v1/nodes?labelSelector=%21{}", client::simulated::LABEL);
+    tokio::time::timeout(REQUEST_TIMEOUT, objects::list(kube, &path)).await.context("timed out")?
 }
 
 /// How many nodes are Ready, unless the analysis of the objects names the broken ones with their causes.
@@ -85,14 +93,15 @@ pub(super) fn count(nodes: &[Node], objects: Option<&Problems>) -> Option<Findin
 
 /// What the agents of the Ready nodes told.
 #[derive(Default)]
-pub(crate) struct Agents {
+pub struct Agents {
     /// Also those that are not Ready.
-    pub(crate) nodes: Vec<Node>,
-    pub(crate) hosts: Vec<Host>,
+    pub nodes: Vec<Node>,
+    /// One for each Ready node.
+    pub hosts: Vec<Host>,
     /// The names of those that can test traffic.
-    pub(crate) responding: Vec<String>,
+    pub responding: Vec<String>,
     /// Also those that are sick.
-    pub(crate) unreachable: Vec<String>,
+    pub unreachable: Vec<String>,
     pub(crate) findings: Vec<Finding>,
     pub(super) culprits: Vec<Culprit>,
 }
@@ -103,8 +112,8 @@ fn culprits(views: &[(&str, &[ImpairedPeer])]) -> Vec<Culprit> {
     let culprit = |(node, peer): &(&str, &ImpairedPeer)| {
         let accusers = all.iter().filter(|(_, it)| it.node == peer.node).count();
         let others = views.iter().filter(|(name, _)| *name != peer.node).count();
-        let (symptom, evidence) = match peer.symptom {
-            Symptom::LargePackets => (store::Symptom::Stuck, None),
+        let (symptom, evidence) = match peer.symptom.as_str() {
+            "large-packets" => (store::Symptom::Stuck, None),
             _ => (
                 store::Symptom::Late,
                 Some(format!("loses or delays packets in {}% of round trips", peer.loss_percent)),

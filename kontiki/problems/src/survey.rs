@@ -13,34 +13,45 @@ use kontiki_access::{
 use kontiki_preflight::{Finding, Level};
 use kontiki_upgrade::summary::Summary;
 
-use super::{Problems, backups, demotions, encryption, hosts, masters, nodes, notices, upgrade};
-use crate::memory_budget;
+use crate::{backups, demotions, encryption, hosts, list::Problems, masters, memory_budget, nodes, notices, upgrade};
+
+const TIMEOUTS: Timeouts = Timeouts { request: Duration::from_secs(10), total: Duration::from_secs(120) };
 
 /// The results of all checks, and what they have read.
 #[derive(Default)]
-pub(crate) struct Survey {
+pub struct Survey {
     /// Of everything but the objects. A check is skipped only if it could not look.
-    pub(crate) checks: Vec<Finding>,
+    pub checks: Vec<Finding>,
     /// `None` if the objects were not analysed.
-    pub(crate) objects: Option<Problems>,
-    pub(crate) memory: Option<MemoryReport>,
-    pub(crate) upgrade: Option<Summary>,
+    pub objects: Option<Problems>,
+    /// The use of the memory budget.
+    pub memory: Option<MemoryReport>,
+    /// The state of the latest upgrade.
+    pub upgrade: Option<Summary>,
     /// The masters that keep crashing; `None` if they are not known.
-    pub(crate) crashing: Option<Vec<String>>,
+    pub crashing: Option<Vec<String>>,
     /// The culprits among the masters and their links, without what the agents add.
-    pub(crate) sick_masters: Vec<Culprit>,
-    pub(crate) masters: Vec<hosts::Host>,
+    pub sick_masters: Vec<Culprit>,
+    /// The masters that respond at their API ports.
+    pub masters: Vec<hosts::Host>,
     /// `None` if the nodes are not known.
-    pub(crate) agents: Option<nodes::Agents>,
+    pub agents: Option<nodes::Agents>,
 }
 
 /// How long a survey waits.
 #[derive(Clone, Copy)]
-pub(crate) struct Timeouts {
+pub struct Timeouts {
     /// For the response of a master or an agent.
-    pub(crate) request: Duration,
+    pub request: Duration,
     /// For all nodes, and for all objects.
-    pub(crate) total: Duration,
+    pub total: Duration,
+}
+
+/// Checks a cluster through its API. `objects` analyses its objects, and is dropped if there is no quorum.
+pub async fn find(access: ApiAccess, objects: impl Future<Output = Result<Problems>>) -> Result<Problems> {
+    let connection = Connection::Remote(access);
+    let store = connection.store_report().await;
+    Ok(Survey::of(&connection, &store, Some(objects), TIMEOUTS).await?.problems())
 }
 
 async fn within<T>(limit: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
@@ -49,7 +60,7 @@ async fn within<T>(limit: Duration, work: impl Future<Output = Result<T>>) -> Re
 
 impl Survey {
     /// Checks the cluster whose masters gave the report `store`. `objects` analyses its objects, if there is a quorum.
-    pub(crate) async fn of(
+    pub async fn of(
         connection: &Connection,
         store: &Result<GroupReport>,
         objects: Option<impl Future<Output = Result<Problems>>>,
@@ -124,7 +135,7 @@ impl Survey {
         let direct = if direct.servers.is_empty() { &access } else { &direct };
         let through_api = async {
             if has_quorum {
-                return self.check_through_api(&access, direct, store, timeouts).await;
+                return self.check_through_api(&access, store, timeouts).await;
             }
             self.checks.push(Finding::skipped("nodes", "without a quorum, nodes and workloads cannot be checked"));
             Ok(())
@@ -145,13 +156,7 @@ impl Survey {
     }
 
     /// The checks that need a quorum.
-    async fn check_through_api(
-        &mut self,
-        access: &ApiAccess,
-        direct: &ApiAccess,
-        store: &StoreReport,
-        timeouts: Timeouts,
-    ) -> Result<()> {
+    async fn check_through_api(&mut self, access: &ApiAccess, store: &StoreReport, timeouts: Timeouts) -> Result<()> {
         let kube = access.client("kontiki-doctor").await?;
         let of_nodes = async {
             let objects = nodes::list(&kube).await?;
@@ -160,8 +165,8 @@ impl Survey {
         };
         let ((crashing, of_notices), (upgrade, of_upgrade), of_rollout, of_nodes) = tokio::join!(
             notices::check(&kube, store),
-            upgrade::check(direct.clone(), store),
-            upgrade::check_rollout(direct.clone()),
+            upgrade::check(&kube, store),
+            upgrade::check_rollout(&kube),
             within(timeouts.total, of_nodes)
         );
         (self.crashing, self.upgrade) = (crashing, upgrade);
@@ -180,12 +185,12 @@ impl Survey {
     }
 
     /// The one list of problems.
-    pub(crate) fn problems(&self) -> Problems {
+    pub fn problems(&self) -> Problems {
         self.objects.clone().unwrap_or_default().with_checks(&self.checks)
     }
 
     /// The same as checks of `doctor`, together with those that pass or only warn.
-    pub(crate) fn findings(&self) -> Vec<Finding> {
+    pub fn findings(&self) -> Vec<Finding> {
         self.checks.iter().cloned().chain(self.objects.iter().flat_map(Problems::findings)).collect()
     }
 }
@@ -225,7 +230,7 @@ mod tests {
     fn a_culprit_comes_first_and_replaces_only_what_it_explains() {
         let mut objects = Problems::default();
         for (node, missed) in [("m1", &["m3"][..]), ("m2", &["m3", "w1"]), ("m3", &["m3"]), ("w1", &[])] {
-            objects.add(crate::problems::Topic::Network, node.to_owned(), String::new());
+            objects.add(crate::list::Topic::Network, node.to_owned(), String::new());
             objects.items.last_mut().unwrap().paths = missed.iter().map(|to| (node.into(), (*to).into())).collect();
         }
         let checks = vec![Finding::failed("backups", "overdue", "make one")];

@@ -1,10 +1,13 @@
 //! Finds the masters that say that they keep crashing, or have damaged files or writes which the cluster may have lost.
 
 use kontiki_access::store_report::StoreReport;
-use kontiki_master::{api_only, damaged_files, diverged};
 use kontiki_preflight::Finding;
 
-use super::{hosts::or_ok, nodes::refusal};
+use crate::{
+    hosts::or_ok,
+    nodes::refusal,
+    notice::{API_ONLY, DAMAGED_FILES, WRITES_IN_DOUBT},
+};
 
 const CRASHES: &str = "crashes";
 const HISTORY: &str = "history";
@@ -12,8 +15,7 @@ const FILES: &str = "files";
 
 /// The names of those that keep crashing, if they are known, and the findings.
 pub(super) async fn check(kube: &kube::Client, store: &StoreReport) -> (Option<Vec<String>>, Vec<Finding>) {
-    let notices =
-        tokio::try_join!(api_only::NOTICE.list(kube), diverged::NOTICE.list(kube), damaged_files::NOTICE.list(kube));
+    let notices = tokio::try_join!(API_ONLY.list(kube), WRITES_IN_DOUBT.list(kube), DAMAGED_FILES.list(kube));
     let (limited, diverged, damaged) = match notices {
         Ok(all) => all,
         Err(error) => {
@@ -23,11 +25,11 @@ pub(super) async fn check(kube: &kube::Client, store: &StoreReport) -> (Option<V
     let is_member = |(name, _): &(String, String)| store.members.iter().any(|member| member.name == *name);
     let limited = limited.into_iter().filter(is_member);
     let (names, findings) =
-        limited.map(|(name, message)| (name, Finding::failed(CRASHES, message, api_only::ADVICE))).unzip();
+        limited.map(|(name, message)| (name, Finding::failed(CRASHES, message, API_ONLY.advice))).unzip();
     let mut findings = or_ok(findings, CRASHES, "no master is limited to the API by repeated crashes".to_owned());
     let diverged = diverged.into_iter().filter(is_member);
-    findings.extend(diverged.map(|(_, message)| Finding::failed(HISTORY, message, diverged::ADVICE)));
+    findings.extend(diverged.map(|(_, message)| Finding::failed(HISTORY, message, WRITES_IN_DOUBT.advice)));
     let damaged = damaged.into_iter().filter(is_member);
-    findings.extend(damaged.map(|(_, message)| Finding::failed(FILES, message, damaged_files::ADVICE)));
+    findings.extend(damaged.map(|(_, message)| Finding::failed(FILES, message, DAMAGED_FILES.advice)));
     (Some(names), findings)
 }

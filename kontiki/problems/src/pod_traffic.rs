@@ -17,13 +17,14 @@ const CHARACTERS_MAX: usize = 500;
 /// Its JSON form is `podTraffic` in the output of `kontiki status`.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct PodTraffic {
+pub struct PodTraffic {
     paths: usize,
     /// With the relayed ones.
     encrypted: usize,
     relayed: usize,
     clear: usize,
-    pub(crate) down: usize,
+    /// How many paths pass no traffic.
+    pub down: usize,
     relayed_paths: Vec<Path>,
     down_paths: Vec<Path>,
     behind_nat: Vec<BehindNat>,
@@ -46,17 +47,17 @@ struct BehindNat {
 }
 
 /// The nodes whose reports count: those of the others are outdated, or there are none.
-pub(crate) fn ready(nodes: &[Node]) -> impl Iterator<Item = &Node> {
+pub fn ready(nodes: &[Node]) -> impl Iterator<Item = &Node> {
     nodes.iter().filter(|node| node.ready && !node.simulated)
 }
 
 /// A node's own text, safe to print.
-pub(crate) fn shown(text: &str) -> String {
+pub fn shown(text: &str) -> String {
     printable(&text.chars().take(CHARACTERS_MAX).collect::<String>())
 }
 
 /// The first items, and whether there are more.
-pub(crate) fn first(items: impl IntoIterator<Item = String>, separator: &str) -> String {
+pub fn first(items: impl IntoIterator<Item = String>, separator: &str) -> String {
     let mut items = items.into_iter();
     let mut named: Vec<String> = items.by_ref().take(NAMED_MAX).collect();
     named.extend(items.next().map(|_| "and more".to_owned()));
@@ -72,7 +73,8 @@ fn named(paths: &[Path]) -> String {
 }
 
 impl PodTraffic {
-    pub(crate) fn of(nodes: &[Node]) -> Self {
+    /// Sums up the reports of these nodes.
+    pub fn of(nodes: &[Node]) -> Self {
         let names: BTreeSet<&str> = ready(nodes).map(|node| node.name.as_str()).collect();
         let not_ready = nodes.iter().filter(|node| !node.ready && !node.simulated).count();
         let mut traffic = Self::default();
@@ -133,7 +135,7 @@ impl PodTraffic {
     }
 
     /// How many paths are encrypted.
-    pub(crate) fn summary(&self) -> String {
+    pub fn summary(&self) -> String {
         let Self { paths, encrypted, clear, .. } = *self;
         match () {
             () if paths == 0 => "no paths between nodes".to_owned(),
@@ -145,12 +147,12 @@ impl PodTraffic {
     }
 
     /// The paths that are down, by name.
-    pub(crate) fn named_down(&self) -> String {
+    pub fn named_down(&self) -> String {
         named(&self.down_paths)
     }
 
     /// One line, and another if a node is behind NAT.
-    pub(crate) fn text(&self) -> String {
+    pub fn text(&self) -> String {
         let mut text = format!("Pod traffic: {}", self.summary());
         if self.relayed > 0 {
             text += &format!("; {} relayed: {}", self.relayed, named(&self.relayed_paths));
@@ -167,8 +169,8 @@ impl PodTraffic {
 }
 
 /// A Ready node with this record and report; null leaves one out.
-#[cfg(test)]
-pub(crate) fn sample(name: &str, record: &serde_json::Value, report: &serde_json::Value) -> Node {
+#[cfg(any(test, feature = "test-util"))]
+pub fn sample(name: &str, record: &serde_json::Value, report: &serde_json::Value) -> Node {
     use kontiki_api::node_network::{RECORD, REPORT};
     kontiki_access::objects::node(&serde_json::json!({
         "metadata": {"name": name, "annotations": {RECORD: record.to_string(), REPORT: report.to_string()}},

@@ -2,22 +2,30 @@
 
 use std::collections::BTreeMap;
 
+use apimachinery::view::{View as _, core::v1::ConfigMap};
 use kontiki_access::objects::{self, Node};
-use kontiki_api::node_network::{CONFIG_MAP, DEFAULT_PORT, Encryption, NAMESPACE};
+use kontiki_api::node_network::{CONFIG_MAP, DEFAULT_PORT, Encryption, NAMESPACE, Setting};
 use kontiki_preflight::Finding;
 use serde_json::Value;
 
-use super::{
-    hosts::or_ok,
-    listed,
-    nodes::{failure, get, refusal},
-};
 use crate::{
-    network::{setting_in, setting_path},
+    hosts::or_ok,
+    list::listed,
+    nodes::{failure, get, refusal},
     pod_traffic::{PodTraffic, first, ready, shown},
 };
 
 const CHECK: &str = "encryption";
+
+/// The path of the ConfigMap with the setting.
+pub fn setting_path() -> String {
+    format!("/api/v1/namespaces/{NAMESPACE}/configmaps/{CONFIG_MAP}")
+}
+
+/// The setting in a ConfigMap, or the default in null.
+pub fn setting_in(map: &Value) -> Result<Setting, String> {
+    Setting::parse(ConfigMap::of(map).data().iter())
+}
 
 pub(super) async fn check(kube: &kube::Client, nodes: &[Value]) -> Vec<Finding> {
     let setting = match get::<Value>(kube, setting_path()).await.map_err(|error| refusal(&error)) {

@@ -42,7 +42,7 @@ mod tests {
     use store::Symptom;
 
     use super::*;
-    use crate::problems::masters::judge;
+    use crate::masters::judge;
 
     fn change(name: &str, reason: &str, cause: &str) -> RoleChange {
         let event = json!({

@@ -7,7 +7,6 @@ use apimachinery::view::{
     View as _,
     coordination::v1::{Lease, LeaseList},
 };
-use apiserver::{ApiServer, MASTERS, UserInfo};
 use http::{Method, Request, header};
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -16,13 +15,42 @@ const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases
 const MESSAGE: &str = "kontiki.io/message";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// A master keeps crashing, and serves only the API.
+pub const API_ONLY: Notice = Notice {
+    label: "kontiki.io/api-only",
+    component: "kontiki-api-only",
+    user: "system:kontiki:api-only",
+    advice: "delete the object that was changed just before the first crash, or give the master more memory; \
+        restart the master to end the wait",
+};
+
+/// A master keeps data with writes in doubt.
+pub const WRITES_IN_DOUBT: Notice = Notice {
+    label: "kontiki.io/writes-in-doubt",
+    component: "kontiki-writes-in-doubt",
+    user: "system:kontiki:writes-in-doubt",
+    advice: "repeat the listed changes that matter, then remove that directory; see \
+        docs/how-to/masters.md#after-a-disk-was-rolled-back-or-cloned",
+};
+
+/// A master has found damaged files lately.
+pub const DAMAGED_FILES: Notice = Notice {
+    label: "kontiki.io/damaged-files",
+    component: "kontiki-damaged-files",
+    user: "system:kontiki:damaged-files",
+    advice: "keep the master running until the repair is done, and replace its disk if this recurs; see \
+        docs/how-to/masters.md#damaged-files",
+};
+
 /// One kind of notice.
 pub struct Notice {
-    pub(crate) label: &'static str,
+    label: &'static str,
     /// The field manager, and the start of the Leases' names.
-    pub(crate) component: &'static str,
+    pub component: &'static str,
     /// The user who posts it.
-    pub(crate) user: &'static str,
+    pub user: &'static str,
+    /// What an administrator can do.
+    pub advice: &'static str,
 }
 
 impl Notice {
@@ -36,12 +64,8 @@ impl Notice {
         Ok(LeaseList::of(&list).items().iter().filter_map(read).collect())
     }
 
-    /// The client with which a master posts and withdraws it.
-    pub(crate) fn client(&self, api: &ApiServer) -> kube::Client {
-        crate::components::in_process_as(api, UserInfo::new(self.user, [MASTERS]), self.component, None)
-    }
-
-    pub(crate) async fn post(&self, client: &kube::Client, master: &str, message: &str) -> Result<()> {
+    /// Creates the Lease, or changes its message.
+    pub async fn post(&self, client: &kube::Client, master: &str, message: &str) -> Result<()> {
         let name = self.lease(master);
         let metadata = json!({"name": name, "labels": {self.label: "true"}, "annotations": {MESSAGE: message}});
         let spec = json!({"holderIdentity": master});
@@ -52,7 +76,7 @@ impl Notice {
     }
 
     /// Deletes the Lease, which may be that of an earlier run. Returns whether there was one.
-    pub(crate) async fn withdraw(&self, client: &kube::Client, master: &str) -> Result<bool> {
+    pub async fn withdraw(&self, client: &kube::Client, master: &str) -> Result<bool> {
         let is_posted = self.list(client).await?.iter().any(|(name, _)| name == master);
         if is_posted {
             send(client, Method::DELETE, &format!("{LEASES}/{}", self.lease(master)), Vec::new()).await?;

@@ -1,33 +1,17 @@
-//! The one list of a cluster's problems, for `kontiki status`, `doctor`, `why` and the dashboard.
-//!
-//! All four get it from `Survey::of`, so they cannot disagree. The analysis of the objects lives in `kontiki-inspect`, which depends
-//! on this crate; the callers therefore pass it in. **A check that could not look is listed as such, and never counts as passed.**
+//! A problem, and the list of them.
 
-mod backups;
-mod demotions;
-mod encryption;
-pub(crate) mod hosts;
-pub(crate) mod masters;
-pub(crate) mod nodes;
-mod notices;
-mod survey;
-mod upgrade;
-
-use std::{future::Future, pin::Pin, time::Duration};
+use std::{future::Future, pin::Pin};
 
 use anyhow::Result;
 use apimachinery::text::printable;
-use kontiki_access::{api_access::ApiAccess, connection::Connection};
+use kontiki_access::api_access::ApiAccess;
 use kontiki_preflight::{Finding, Level};
 use serde::Serialize;
-
-pub(crate) use self::survey::{Survey, Timeouts};
 
 /// So many problems are named in `status`, and for each check of `doctor`.
 const NAMED_MAX: usize = 8;
 /// How many names a message lists.
 const NAMES_MAX: usize = 8;
-const TIMEOUTS: Timeouts = Timeouts { request: Duration::from_secs(10), total: Duration::from_secs(120) };
 
 /// Analyses the objects of a cluster.
 pub type Finder = fn(ApiAccess) -> Pin<Box<dyn Future<Output = Result<Problems>>>>;
@@ -91,13 +75,6 @@ pub struct Problems {
     pub unchecked: Vec<String>,
 }
 
-/// Checks a cluster through its API. `objects` analyses its objects, and is dropped if there is no quorum.
-pub async fn find(access: ApiAccess, objects: impl Future<Output = Result<Problems>>) -> Result<Problems> {
-    let connection = Connection::Remote(access);
-    let store = connection.store_report().await;
-    Ok(Survey::of(&connection, &store, Some(objects), TIMEOUTS).await?.problems())
-}
-
 impl Problems {
     /// Adds a problem. Its message names the object.
     pub fn add(&mut self, topic: Topic, message: String, fix: String) {
@@ -105,7 +82,7 @@ impl Problems {
     }
 
     /// Adds the checks that have failed or were skipped. A warning is advice about something that works.
-    fn with_checks(mut self, checks: &[Finding]) -> Self {
+    pub(crate) fn with_checks(mut self, checks: &[Finding]) -> Self {
         for Finding { check, status, message, fix } in checks.iter().cloned() {
             let fix = fix.unwrap_or_default();
             match status {
@@ -127,7 +104,7 @@ impl Problems {
     }
 
     /// The lines of `status`, unless nothing is broken.
-    pub(crate) fn summary(&self) -> Option<String> {
+    pub fn summary(&self) -> Option<String> {
         let count = self.items.len();
         let mut lines = Vec::from_iter((count > 0).then(|| format!("Problems: {count}. `kontiki why` explains them.")));
         lines.extend(self.items.iter().take(NAMED_MAX).map(|problem| format!("  {}", problem.message)));
@@ -137,7 +114,7 @@ impl Problems {
 
     /// The objects' problems as checks of `doctor`. Kontiki's own work fails it, and a tenant's broken pod only warns. So do the
     /// nodes' reports of the network, which `doctor` probes again.
-    fn findings(&self) -> Vec<Finding> {
+    pub(crate) fn findings(&self) -> Vec<Finding> {
         let mut findings = Vec::new();
         for (topic, status, fine) in [
             (Topic::Cluster, Level::Failed, None),
@@ -165,7 +142,7 @@ impl Problems {
 }
 
 /// The first names, and how many more there are.
-pub(crate) fn listed(names: &[impl AsRef<str>]) -> String {
+pub fn listed(names: &[impl AsRef<str>]) -> String {
     let shown: Vec<&str> = names.iter().take(NAMES_MAX).map(AsRef::as_ref).collect();
     match names.len() - shown.len() {
         0 => shown.join(", "),

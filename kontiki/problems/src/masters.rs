@@ -32,7 +32,7 @@ use store::Symptom;
 use tokio::{io::AsyncReadExt as _, net::TcpStream, time::timeout};
 use tokio_rustls::client::TlsStream;
 
-use super::hosts::{self, Host};
+use crate::hosts::{self, Host};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// For a master that has failed another check, and may be dead.
@@ -164,7 +164,7 @@ pub(crate) fn api_address(known: &[SocketAddr], member: &MemberReport) -> Option
 }
 
 /// The masters whose clocks are so wrong that they can talk neither to the others nor to this command.
-pub(crate) async fn wrong_clocks(connection: &Connection, group: &Result<GroupReport>) -> Vec<Culprit> {
+pub async fn wrong_clocks(connection: &Connection, group: &Result<GroupReport>) -> Vec<Culprit> {
     // The other checks report what is wrong with the credentials.
     let Ok(access) = connection.api().and_then(|it| it.check_expiry().map(|()| it)) else { return Vec::new() };
     let known = access.addresses().await.unwrap_or_default();

@@ -1,30 +1,31 @@
 //! The checks of the latest upgrade and the latest rollout.
 
-use std::time::Duration;
-
-use kontiki_access::{api_access::ApiAccess, store_report::StoreReport};
+use kontiki_access::store_report::StoreReport;
 use kontiki_preflight::Finding;
 use kontiki_upgrade::{
+    plan::Status,
+    protocol::PATH,
     rollout,
     summary::{Summary, Verdict},
 };
 
-use crate::upgrade::masters::Masters;
+use crate::nodes::{get, refusal};
 
 const NAME: &str = "upgrade";
-const TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) async fn check(access: ApiAccess, store: &StoreReport) -> (Option<Summary>, Finding) {
-    match crate::upgrade::summary(access, &store.members, TIMEOUT).await {
-        Ok(summary) => (Some(summary.clone()), judge(summary)),
-        Err(error) => (None, Finding::skipped(NAME, format!("{error:#}"))),
+pub(super) async fn check(kube: &kube::Client, store: &StoreReport) -> (Option<Summary>, Finding) {
+    match get::<Status>(kube, PATH.to_owned()).await {
+        Ok(status) => {
+            let summary = Summary::of(status.plan.as_ref(), status.feature_level, &store.members);
+            (Some(summary.clone()), judge(summary))
+        }
+        Err(error) => (None, Finding::skipped(NAME, refusal(&error).1)),
     }
 }
 
 /// A rollout that has stopped, or masters with different settings. The other checks report masters that do not respond.
-pub(super) async fn check_rollout(access: ApiAccess) -> Option<Finding> {
-    let status = async { Masters::of(access).await?.get::<rollout::Status>(rollout::PATH).await };
-    let status = tokio::time::timeout(TIMEOUT, status).await.ok()?.ok()?;
+pub(super) async fn check_rollout(kube: &kube::Client) -> Option<Finding> {
+    let status: rollout::Status = get(kube, rollout::PATH.to_owned()).await.ok()?;
     if status.has_drifted {
         let fix = "give them the same flags; `kontiki config diff` lists the differences";
         return Some(Finding::failed("settings", "the masters have different settings".to_owned(), fix));
@@ -34,7 +35,7 @@ pub(super) async fn check_rollout(access: ApiAccess) -> Option<Finding> {
     Some(Finding::failed("rollout", message, "`kontiki restart --status` says how to go on"))
 }
 
-fn judge(Summary { verdict, message, fix, .. }: Summary) -> Finding {
+pub(super) fn judge(Summary { verdict, message, fix, .. }: Summary) -> Finding {
     match fix {
         Some(fix) if verdict == Verdict::Stopped => Finding::failed(NAME, message, fix),
         Some(fix) => Finding::warning(NAME, message, fix),
