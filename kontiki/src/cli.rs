@@ -266,6 +266,7 @@ fn lacks_cluster(matches: &clap::ArgMatches) -> bool {
 fn run_master(mut args: ServerArgs) -> Result<()> {
     crate::install::tie_breaker::prepare_process(&mut args)?;
     args.backup.saved_flags = crate::install::shared_flags::of_this_master(&args)?;
+    args.analysis = Some(why::analyse);
     kontiki_master::run(args)
 }
 

@@ -19,6 +19,14 @@ groups:
       description: Start or replace the master {{ $labels.master }} before another one fails. `kontiki status` shows the quorum.
 - name: kontiki-machines
   rules:
+  - alert: KontikiProblem
+    # These checks have rules of their own.
+    expr: max by (check, subject) (kontiki_problem{check!~"masters|machines|clocks|traffic|files|backups"}) == 1
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: A node is down or sick, or another check of the cluster fails.
+      description: The check {{ $labels.check }} fails for {{ $labels.subject }}. `kontiki why` names the cause and the fix.
   - alert: KontikiMasterImpaired
     # Without the symptom, which may change while the fault lasts.
     expr: max by (master, peer) (kontiki_master_impaired) == 1

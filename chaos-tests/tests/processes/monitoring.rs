@@ -25,6 +25,7 @@ pub(crate) fn every_metric_of_the_alert_rules_is_exported(cluster: &Cluster) {
     assert!(metrics.contains("container_oom_events_total"), "{metrics:?}");
 
     let kubectl = cluster.kubectl("kubectl");
+    kubectl.ok("wait clusterstatus/cluster --for=condition=Operational --timeout=120s");
     kubectl.ok("run measured --image=kontiki.io/demo:1");
     eventually_blocking(TIMEOUT, || {
         let paths = ["/metrics", "/api/v1/nodes/w1/proxy/metrics", "/api/v1/nodes/w1/proxy/metrics/cadvisor"];

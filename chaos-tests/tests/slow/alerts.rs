@@ -85,6 +85,8 @@ fn no_alert_fires_on_a_healthy_cluster_and_each_fires_under_its_fault() {
     backups_fail(&cluster, &mut prometheus, &backups);
     memory_runs_out(&cluster, &mut prometheus);
     machines_sicken(&cluster, &mut prometheus);
+    cluster.signal("w2", "agent", Signal::SIGKILL);
+    prometheus.fires("KontikiProblem", "subject='machine/w2'");
     masters_fail(&cluster, &mut prometheus);
     certificates_age(&cluster, &mut prometheus);
     assert_eq!(prometheus.untried, BTreeSet::new());

@@ -1,6 +1,7 @@
 //! Tests of the built program that take minutes. `make test-slow` runs them; they need root.
 
 mod acme;
+mod alert_receiver;
 mod alerts;
 mod behind_nat;
 mod chaos_applications;

@@ -17,7 +17,7 @@ use kontiki_problems::{
     pod_traffic::{PodTraffic, first, ready, shown},
 };
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Cluster, has_code};
@@ -260,6 +260,7 @@ impl Overview {
 mod tests {
     use clap::Command;
     use kontiki_problems::pod_traffic::sample;
+    use serde_json::Value;
 
     use super::*;
 

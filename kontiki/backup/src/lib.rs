@@ -4,5 +4,6 @@ pub mod archive;
 pub mod key;
 pub mod location;
 pub mod name;
+pub mod outside;
 pub mod restic;
 pub mod retention;

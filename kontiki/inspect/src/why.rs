@@ -8,16 +8,20 @@ use std::pin::Pin;
 use anyhow::Result;
 use apimachinery::codec::json;
 use apimachinery::text::printable;
-use futures_util::{StreamExt as _, stream};
+use bytes::Bytes;
+use futures_util::{StreamExt as _, future::BoxFuture, stream};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
-use kontiki_access::{api_access::ApiAccess, output::Output};
+use kontiki_access::{api_access::ApiAccess, connection::Connection, output::Output};
 use kontiki_host::text::terminal_json;
-use kontiki_problems::{list::Problems, survey};
+use kontiki_problems::{
+    list::{Problems, Scope},
+    survey,
+};
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::{
-    any_kind::{Api, Failure, JSON, Subject, Type},
+    any_kind::{Api, Catalog, Failure, JSON, Subject, Type},
     args::ObjectArgs,
 };
 
@@ -34,6 +38,7 @@ mod object;
 mod overview;
 mod own_kinds;
 mod pod;
+mod replicas;
 mod scheduling;
 mod service;
 mod storage;
@@ -44,6 +49,7 @@ mod world;
 
 use finding::{Cause, Finding};
 use object::Object;
+use replicas::Replicas;
 use workload::Set;
 use world::{Found, Query, Reply, World};
 
@@ -62,6 +68,36 @@ pub(crate) struct Explanation {
     root: Finding,
     /// The resources that the user may not read, so that the explanation may be incomplete.
     unreadable: Vec<String>,
+}
+
+/// Where the objects are read.
+#[derive(Clone, Copy)]
+enum Source<'a> {
+    User(&'a Api),
+    /// A master's client within its own process.
+    Master(&'a kube::Client),
+}
+
+impl Source<'_> {
+    async fn bytes(self, path: &str, accept: &str) -> Result<Bytes, Failure> {
+        let client = match self {
+            Self::User(api) => return api.bytes(path, accept).await,
+            Self::Master(client) => client,
+        };
+        let request = http::Request::get(path).body(Vec::new()).map_err(Failure::bad_request)?;
+        client.request_text(request).await.map(Bytes::from).map_err(|error| match error {
+            kube::Error::Api(status) => Failure::new(status.code, &status.reason, &status.message),
+            error => Failure::unavailable(error),
+        })
+    }
+
+    /// A master does without, and so does not name the objects that hold up the deletion of a namespace.
+    async fn catalog(self) -> Result<Catalog, Failure> {
+        match self {
+            Self::User(api) => api.catalog().await,
+            Self::Master(_) => Ok(Catalog::default()),
+        }
+    }
 }
 
 /// Prints the explanation of an object, or else all problems. False if the object is not healthy, or there may be a problem.
@@ -84,7 +120,7 @@ async fn list_problems(api: &Api, args: &ObjectArgs, say: &mut dyn FnMut(&str)) 
     if !namespace.is_empty() {
         // A misspelt namespace must not pass for a healthy one.
         if let Err(failure @ Failure { code: 404, .. }) =
-            get(api, &api.subject("namespace", "", namespace).await?).await
+            get(Source::User(api), &api.subject("namespace", "", namespace).await?).await
         {
             return Err(failure.into());
         }
@@ -110,15 +146,30 @@ pub fn find_problems(access: ApiAccess) -> Pin<Box<dyn Future<Output = Result<Pr
     })
 }
 
+/// The same for the leader's reports; an [`Analysis`](kontiki_problems::list::Analysis).
+pub fn analyse(client: kube::Client, scope: Scope) -> BoxFuture<'static, Result<Problems>> {
+    Box::pin(async move {
+        let world = World::new(apimachinery::clock::now(), false);
+        let analyse = |world: &World| match scope {
+            Scope::Machines => overview::machines(world),
+            Scope::Everything => overview::problems(world, "").summary,
+        };
+        Ok(solve(Source::Master(&client), world, analyse).await?)
+    })
+}
+
 pub(crate) async fn explain(api: &Api, subject: &Subject) -> Result<Explanation, Failure> {
-    let object = get(api, subject).await.map_err(|failure| match failure.code {
+    let object = get(Source::User(api), subject).await.map_err(|failure| match failure.code {
         404 => Failure {
             message: format!("{} does not exist; `kontiki history` shows whether it was deleted", subject.describe()),
             ..failure
         },
         _ => failure,
     })?;
-    solve(api, World::new(apimachinery::clock::now(), true), |world| Explanation::of(world, subject, &object)).await
+    solve(Source::User(api), World::new(apimachinery::clock::now(), true), |world| {
+        Explanation::of(world, subject, &object)
+    })
+    .await
 }
 
 /// Everything that is broken in a namespace, or in the whole cluster if that is empty.
@@ -134,7 +185,8 @@ pub(crate) async fn problems(api: &Api, namespace: &str) -> Result<overview::Pro
         found = broken_objects(api, "").await;
         Ok(found.as_ref().map_err(Failure::clone)?.summary.clone())
     };
-    let all = survey::find(access, objects).await.map_err(|error| Failure::unavailable(format!("{error:#}")))?;
+    let connection = Connection::Remote(access);
+    let all = survey::find(&connection, objects).await.map_err(|error| Failure::unavailable(format!("{error:#}")))?;
     match found {
         Err(failure) if all.items.is_empty() => Err(failure),
         found => Ok(found.unwrap_or_default().within_cluster(all)),
@@ -142,17 +194,22 @@ pub(crate) async fn problems(api: &Api, namespace: &str) -> Result<overview::Pro
 }
 
 async fn broken_objects(api: &Api, namespace: &str) -> Result<overview::Problems, Failure> {
-    solve(api, World::new(apimachinery::clock::now(), false), |world| overview::problems(world, namespace)).await
+    solve(Source::User(api), World::new(apimachinery::clock::now(), false), |world| {
+        overview::problems(world, namespace)
+    })
+    .await
 }
 
-async fn solve<T>(api: &Api, mut world: World, analyse: impl Fn(&World) -> T) -> Result<T, Failure> {
+async fn solve<T>(api: Source<'_>, mut world: World, analyse: impl Fn(&World) -> T) -> Result<T, Failure> {
+    let is_thorough = world.is_thorough;
     for _ in 0..ROUNDS_MAX {
         let result = tokio::task::block_in_place(|| analyse(&world));
         let lacking = world.take_lacking();
         if lacking.is_empty() {
             return Ok(result);
         }
-        let mut replies = stream::iter(lacking).map(|query| fetch(api, query)).buffer_unordered(REQUESTS_AT_ONCE);
+        let mut replies =
+            stream::iter(lacking).map(|query| fetch(api, query, is_thorough)).buffer_unordered(REQUESTS_AT_ONCE);
         while let Some((query, reply)) = replies.next().await {
             world.insert(query, reply?);
         }
@@ -160,11 +217,14 @@ async fn solve<T>(api: &Api, mut world: World, analyse: impl Fn(&World) -> T) ->
     Err(Failure::new(500, "InternalError", "the chain of causes is too long: ask about an object further down"))
 }
 
-async fn fetch(api: &Api, query: Query) -> (Query, Result<Reply, Failure>) {
+async fn fetch(api: Source<'_>, query: Query, is_thorough: bool) -> (Query, Result<Reply, Failure>) {
     let reply = match &query {
         Query::Types => api.catalog().await.map(Reply::Types),
         Query::Get(subject) => get(api, subject).await.map(|object| Reply::objects(vec![object])),
-        Query::List(r#type, namespace, selector) => list(api, r#type, namespace, selector).await.map(Reply::objects),
+        Query::List(r#type, namespace, selector) => {
+            let replicas = (!is_thorough && *r#type == object::PODS).then(Replicas::default);
+            list(api, r#type, namespace, selector, replicas).await.map(Reply::objects)
+        }
         Query::Log(path) => {
             // A node that does not respond only costs the explanation some lines.
             let log = tokio::time::timeout(LOG_TIMEOUT, api.bytes(path, "*/*")).await.ok().and_then(Result::ok);
@@ -179,22 +239,33 @@ async fn fetch(api: &Api, query: Query) -> (Query, Result<Reply, Failure>) {
     (query, reply)
 }
 
-async fn get(api: &Api, subject: &Subject) -> Result<Object, Failure> {
+async fn get(api: Source<'_>, subject: &Subject) -> Result<Object, Failure> {
     let text = api.bytes(&subject.path(), JSON).await?;
     Ok(Object::decode(&subject.r#type, &text))
 }
 
 /// The items of one response to a list request, and the token of the next. Each is decoded by itself, so that a bad one hides no others.
-fn decode_page(r#type: &Type, page: &[u8]) -> serde_json::Result<(Vec<Object>, String)> {
+fn decode_page(
+    r#type: &Type,
+    page: &[u8],
+    replicas: &mut Option<Replicas>,
+) -> serde_json::Result<(Vec<Object>, String)> {
     let [metadata, items] = json::members(page, ["metadata", "items"])?;
     let metadata: Option<ListMeta> = serde_json::from_str(metadata)?;
     let token = metadata.and_then(|metadata| metadata.continue_).unwrap_or_default();
 
     let decode = |item: &str| world::trim(Object::decode(r#type, item.as_bytes()));
-    Ok((json::elements(items)?.into_iter().map(decode).collect(), token))
+    let is_needed = |item: &&str| !replicas.as_mut().is_some_and(|seen| seen.is_repeated(item));
+    Ok((json::elements(items)?.into_iter().filter(is_needed).map(decode).collect(), token))
 }
 
-async fn list(api: &Api, r#type: &Type, namespace: &str, selector: &str) -> Result<Vec<Object>, Failure> {
+async fn list(
+    api: Source<'_>,
+    r#type: &Type,
+    namespace: &str,
+    selector: &str,
+    mut replicas: Option<Replicas>,
+) -> Result<Vec<Object>, Failure> {
     let path = r#type.path(namespace);
     let selector = crate::any_kind::encode(selector);
     let malformed = |error| Failure::new(502, "BadGateway", format!("cannot decode the response to {path}: {error}"));
@@ -203,7 +274,7 @@ async fn list(api: &Api, r#type: &Type, namespace: &str, selector: &str) -> Resu
     let mut token = String::new();
     loop {
         let page = api.bytes(&format!("{path}?limit={PAGE}&fieldSelector={selector}&continue={token}"), JSON).await?;
-        let (items, next_token) = decode_page(r#type, &page).map_err(malformed)?;
+        let (items, next_token) = decode_page(r#type, &page, &mut replicas).map_err(malformed)?;
         objects.extend(items);
         if next_token.is_empty() {
             return Ok(objects);

@@ -17,6 +17,7 @@ use kontiki_host::{
 };
 use kontiki_pki::identity::Ports;
 
+pub(crate) use self::alerts::AlertArgs;
 pub(crate) use self::auth_and_audit::{AuditArgs, AuthenticationArgs};
 pub use self::backups::{BackupArgs, BucketArgs, SavedFlags};
 pub(crate) use self::node_ports::NodePortArgs;
@@ -24,6 +25,7 @@ pub(crate) use self::webhooks::ReviewWebhookArgs;
 use crate::{scheduler_config::SchedulerConfig, snapshot_schedule::Schedule};
 
 mod acme;
+mod alerts;
 mod auth_and_audit;
 mod backups;
 mod memory;
@@ -165,6 +167,11 @@ pub struct ServerArgs {
     pub(crate) cluster_signing_duration: Duration,
     #[command(flatten)]
     pub(crate) acme: acme::AcmeArgs,
+    #[command(flatten)]
+    pub(crate) alerts: AlertArgs,
+    /// Finds the broken objects. Without it, they are not reported.
+    #[arg(skip)]
+    pub analysis: Option<kontiki_problems::list::Analysis>,
     #[command(flatten)]
     pub(crate) authentication: AuthenticationArgs,
     #[command(flatten)]

@@ -5,7 +5,7 @@ use apiserver::{AdmissionOptions, RuntimeConfig};
 use controllers::load_balancer::Pool;
 use kontiki_pki::identity::Master;
 
-use crate::{address, api_vip, args::ServerArgs, creation::check_pool};
+use crate::{address, alerts::Receivers, api_vip, args::ServerArgs, creation::check_pool};
 
 /// Finds mistakes before anything is written or joined.
 pub fn check_flags(args: &ServerArgs) -> Result<()> {
@@ -52,10 +52,11 @@ fn check_kind(args: &ServerArgs) -> Result<()> {
     }
 }
 
-/// Checks the admission plugins, and reads the files that the flags for ACME, OIDC, webhooks and the audit log name.
+/// Checks the admission plugins, and reads the files that the flags for ACME, alerts, OIDC, webhooks and the audit log name.
 pub fn check_access_flags(args: &ServerArgs) -> Result<()> {
     AdmissionOptions::enabling(&args.enable_admission_plugins)?;
     args.acme.options()?;
+    Receivers::of(&args.alerts)?;
     args.authentication.options()?.map_or(Ok(()), |options| options.check())?;
     args.webhooks.check()?;
     Ok(args.audit.options(&args.dir)?.map_or(Ok(()), |options| options.check())?)

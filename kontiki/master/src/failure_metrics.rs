@@ -38,7 +38,7 @@ pub(crate) async fn run(api: ApiServer, store: Store) -> Result<()> {
 
 /// What a collector keeps of the objects of one resource.
 #[derive(Clone, Debug)]
-struct Summaries<T> {
+pub(crate) struct Summaries<T> {
     /// The keys are the namespaces and names of the objects.
     by_object: Arc<Mutex<BTreeMap<(String, String), T>>>,
     /// It returns `None` for an object that has no series.
@@ -46,12 +46,12 @@ struct Summaries<T> {
 }
 
 impl<T> Summaries<T> {
-    fn new(summarise: fn(&StoredObject) -> Option<T>) -> Self {
+    pub(crate) fn new(summarise: fn(&StoredObject) -> Option<T>) -> Self {
         Self { by_object: Arc::default(), summarise }
     }
 
     /// Keeps the summaries up to date until the API shuts down.
-    async fn follow(&self, api: &ApiServer, group: &str, plural: &str) -> Result<()> {
+    pub(crate) async fn follow(&self, api: &ApiServer, group: &str, plural: &str) -> Result<()> {
         let items = api.local_source(group, "v1", plural, Vec::new());
         let mut items = pin!(items.with_context(|| format!("{plural} are unknown"))?);
         while let Some(item) = items.next().await {
@@ -60,6 +60,11 @@ impl<T> Summaries<T> {
             }
         }
         Ok(())
+    }
+
+    /// How many objects have a summary.
+    pub(crate) fn count(&self) -> usize {
+        self.by_object.lock().len()
     }
 
     fn apply(&self, event: &SourceEvent) {
@@ -100,6 +105,11 @@ pub(crate) fn on_scrape(
     encode: impl Fn(DescriptorEncoder<'_>) -> fmt::Result + Send + Sync + 'static,
 ) {
     api.add_metrics(|registry| registry.register_collector(Box::new(Computed(encode))));
+}
+
+/// The encoder does not escape a label.
+pub(crate) fn label(text: &str) -> String {
+    text.replace(['"', '\\', '\n'], "?")
 }
 
 pub(crate) fn encode_gauge(

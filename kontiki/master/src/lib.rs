@@ -2,6 +2,7 @@
 
 mod address;
 mod admin_routes;
+pub mod alerts;
 mod announcement;
 mod api_only;
 mod api_vip;

@@ -37,7 +37,9 @@ use tokio::{net::TcpListener, sync::watch, task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    address, admin_routes, announcement,
+    address, admin_routes,
+    alerts::Alerts,
+    announcement,
     api_only::ApiOnly,
     api_vip,
     args::ServerArgs,
@@ -230,8 +232,10 @@ async fn serve(
     });
     let upgrades = Arc::new(Upgrades { dir: dir.clone(), master: master.clone(), service: join_service.clone() });
     let backups = Arc::new(backups::Local::new(&store, master, master_key, args));
+    let alerts = Alerts::new(&upgrades, args)?;
     let router = tunnels::routes::with_the_api(&tunnels, &join_service);
-    let router = router.merge(api.audited(own_routes(&upgrades, &backups, &nodes, args)?));
+    let router =
+        router.merge(api.audited(own_routes(&upgrades, &backups, &nodes, args)?.merge(alerts.clone().routes())));
     let chores = chores(&upgrades, backups, nodes);
     tasks.spawn(tunnels.close_after(apiserver::serve_tcp(listener, serving, router, parts.clone())).boxed());
     spawn_writers(&mut tasks, &assembly, &join_service, crashes, &parts)?;
@@ -240,7 +244,7 @@ async fn serve(
         CredentialManager { dir: dir.clone(), master: master.clone(), service, certificate, verifier, dialer };
     tasks.spawn(signer::run(join_service.clone(), args.cluster_signing_duration, parts.clone()).boxed());
     tasks.spawn(report_readiness(api.clone(), args, &stop, &parts));
-    tasks.spawn(cluster_status::run(upgrades.clone(), parts.clone()).boxed());
+    tasks.spawn(cluster_status::run(alerts, parts.clone()).boxed());
     tasks.spawn(crate::migration::run(upgrades.clone(), parts.clone()).boxed());
     tasks.spawn(upgrades.run(restart.clone(), args.follower.clone(), parts.clone()).boxed());
     tasks.spawn(api_vip::run(store.clone(), args.api_vip, master.address, parts.clone()).boxed());

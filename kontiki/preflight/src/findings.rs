@@ -30,27 +30,35 @@ pub struct Finding {
     /// Every warning and failure has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fix: Option<String>,
+    /// What is at fault, if the check covers several things.
+    #[serde(skip)]
+    pub subject: Option<String>,
 }
 
 impl Finding {
     /// A check that passed.
     pub fn ok(check: &'static str, message: impl Into<String>) -> Self {
-        Self { check, status: Level::Ok, message: message.into(), fix: None }
+        Self { check, status: Level::Ok, message: message.into(), fix: None, subject: None }
     }
 
     /// A check that could not be made.
     pub fn skipped(check: &'static str, message: impl Into<String>) -> Self {
-        Self { check, status: Level::Skipped, message: message.into(), fix: None }
+        Self { check, status: Level::Skipped, message: message.into(), fix: None, subject: None }
     }
 
     /// A problem that needs attention, with its fix.
     pub fn warning(check: &'static str, message: impl Into<String>, fix: impl Into<String>) -> Self {
-        Self { check, status: Level::Warning, message: message.into(), fix: Some(fix.into()) }
+        Self { check, status: Level::Warning, message: message.into(), fix: Some(fix.into()), subject: None }
     }
 
     /// A problem that must be fixed, with its fix.
     pub fn failed(check: &'static str, message: impl Into<String>, fix: impl Into<String>) -> Self {
-        Self { check, status: Level::Failed, message: message.into(), fix: Some(fix.into()) }
+        Self { check, status: Level::Failed, message: message.into(), fix: Some(fix.into()), subject: None }
+    }
+
+    /// Names what is at fault.
+    pub fn about(self, subject: String) -> Self {
+        Self { subject: Some(subject), ..self }
     }
 
     /// One line, and another for the fix.

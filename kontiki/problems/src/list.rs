@@ -4,9 +4,10 @@ use std::{future::Future, pin::Pin};
 
 use anyhow::Result;
 use apimachinery::text::printable;
+use futures_util::future::BoxFuture;
 use kontiki_access::api_access::ApiAccess;
 use kontiki_preflight::{Finding, Level};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// So many problems are named in `status`, and for each check of `doctor`.
 const NAMED_MAX: usize = 8;
@@ -15,6 +16,19 @@ const NAMES_MAX: usize = 8;
 
 /// Analyses the objects of a cluster.
 pub type Finder = fn(ApiAccess) -> Pin<Box<dyn Future<Output = Result<Problems>>>>;
+
+/// The same for a master, which reads its own replica.
+pub type Analysis = fn(kube::Client, Scope) -> BoxFuture<'static, Result<Problems>>;
+
+/// How much of a cluster is checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Scope {
+    /// The masters and the Node objects. This reads no pod, and sends no request to an agent.
+    Machines,
+    /// All that `kontiki why` checks.
+    Everything,
+}
 
 /// What a problem is about, with the most severe first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -55,6 +69,12 @@ pub struct Problem {
     pub topic: Topic,
     /// The check of `doctor` that shows it.
     pub check: &'static str,
+    /// What is at fault. Unlike the message, it stays the same while the problem lasts.
+    #[serde(skip)]
+    pub subject: String,
+    /// Whether it only follows from the problem of another subject, such as a pod's lost node.
+    #[serde(skip)]
+    pub is_consequence: bool,
     /// The culprit and the symptom.
     pub message: String,
     /// The remedy.
@@ -77,17 +97,19 @@ pub struct Problems {
 
 impl Problems {
     /// Adds a problem. Its message names the object.
-    pub fn add(&mut self, topic: Topic, message: String, fix: String) {
-        self.items.push(Problem { topic, check: topic.check(), message, fix, paths: Vec::new() });
+    pub fn add(&mut self, topic: Topic, subject: String, message: String, fix: String) -> &mut Problem {
+        let check = topic.check();
+        self.items.push_mut(Problem { topic, check, subject, is_consequence: false, message, fix, paths: Vec::new() })
     }
 
     /// Adds the checks that have failed or were skipped. A warning is advice about something that works.
     pub(crate) fn with_checks(mut self, checks: &[Finding]) -> Self {
-        for Finding { check, status, message, fix } in checks.iter().cloned() {
+        for Finding { check, status, message, fix, subject } in checks.iter().cloned() {
             let fix = fix.unwrap_or_default();
             match status {
                 Level::Failed => {
-                    self.items.push(Problem { topic: Topic::Cluster, check, message, fix, paths: Vec::new() })
+                    let subject = subject.unwrap_or_else(|| format!("cluster/{check}"));
+                    self.add(Topic::Cluster, subject, message, fix).check = check;
                 }
                 Level::Skipped => self.unchecked.push(format!("{check}: {message}")),
                 Level::Ok | Level::Warning => {}
@@ -125,7 +147,7 @@ impl Problems {
             (Topic::Workload, Level::Warning, Some("no workload, claim, Service or route is broken")),
         ] {
             let check = topic.check();
-            let finding = |message: String, fix: &str| Finding { check, status, message, fix: Some(fix.to_owned()) };
+            let finding = |message: String, fix: &str| Finding { status, ..Finding::failed(check, message, fix) };
             let own = Vec::from_iter(self.items.iter().filter(|problem| problem.topic == topic));
             findings.extend(own.iter().take(NAMED_MAX).map(|problem| finding(problem.message.clone(), &problem.fix)));
             if own.len() > NAMED_MAX {
@@ -139,6 +161,11 @@ impl Problems {
         }
         findings
     }
+}
+
+/// The subject of a machine that is down, which its master and its Node share.
+pub fn machine(name: &str) -> String {
+    format!("machine/{name}")
 }
 
 /// The first names, and how many more there are.
@@ -164,7 +191,7 @@ mod tests {
         assert_eq!(levels(&problems), [("volumes", Level::Ok), ("acme", Level::Ok), ("workloads", Level::Ok)]);
         assert_eq!(problems.summary(), None);
         for topic in [Topic::Workload, Topic::Certificate, Topic::VolumeBackup] {
-            problems.add(topic, "broken".to_owned(), "mend it".to_owned());
+            problems.add(topic, String::new(), "broken".to_owned(), "mend it".to_owned());
         }
         let expected = [("volumes", Level::Failed), ("acme", Level::Failed), ("workloads", Level::Warning)];
         assert_eq!(levels(&problems), expected);
@@ -180,7 +207,9 @@ mod tests {
     #[test]
     fn many_problems_are_counted_and_their_text_stays_text() {
         let mut problems = Problems::default();
-        (0..20).for_each(|_| problems.add(Topic::Workload, "a\n\x1b[2J".to_owned(), String::new()));
+        for _ in 0..20 {
+            problems.add(Topic::Workload, String::new(), "a\n\x1b[2J".to_owned(), String::new());
+        }
         problems.findings().last().unwrap().assert(Level::Warning, &["and 12 more"]);
         let summary = problems.summary().unwrap();
         assert!(summary.starts_with("Problems: 20.") && summary.lines().count() == 9 && !summary.contains('\x1b'));

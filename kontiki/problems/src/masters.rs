@@ -32,7 +32,10 @@ use store::Symptom;
 use tokio::{io::AsyncReadExt as _, net::TcpStream, time::timeout};
 use tokio_rustls::client::TlsStream;
 
-use crate::hosts::{self, Host};
+use crate::{
+    hosts::{self, Host},
+    list::{Problems, machine},
+};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// For a master that has failed another check, and may be dead.
@@ -106,6 +109,13 @@ pub(super) fn judge(store: &StoreReport, culprits: &[Culprit]) -> (bool, Vec<Fin
     (up >= needed, [quorum].into_iter().chain(zones(&store.members)).chain(problems).collect())
 }
 
+/// The loss of the quorum, if this report shows one.
+pub fn lost_quorum(group: &GroupReport) -> Problems {
+    let (_, mut findings) = judge(&group.store, &group.culprits);
+    findings.retain(|finding| finding.check == "quorum");
+    Problems::default().with_checks(&findings)
+}
+
 /// Masters that are all in one zone get no warning: a cloud labels them so, whether or not the cluster is meant to span zones.
 fn zones(members: &[MemberReport]) -> Option<Finding> {
     let message = Tolerance::about_zones(members)?;
@@ -150,7 +160,8 @@ fn member(member: &MemberReport, store: &StoreReport, has_quorum: bool) -> Optio
             MemberReport { voter: true, .. } => "master",
             MemberReport { .. } => "spare master",
         };
-        return Some(Finding::failed("masters", format!("{role} {problem}"), fix));
+        let subject = if member.state.is_none() { machine(name) } else { format!("master/{name}") };
+        return Some(Finding::failed("masters", format!("{role} {problem}"), fix).about(subject));
     }
     let micros = member.state.as_ref()?.fsync_p99_micros.filter(|micros| *micros > FSYNC_P99_ADVISED_MICROS)?;
     let message = format!("the fsync p99 of master {name} is {:.0} ms", micros / 1000.0);
@@ -292,6 +303,16 @@ mod tests {
         of(1, 0).1[0].assert(Level::Warning, &["three"]);
         of(1, 2).1[0].assert(Level::Failed, &["2 are needed", "--peer", "kontiki recover"]);
         assert!(of(2, 1).0 && !of(2, 2).0);
+    }
+
+    #[test]
+    fn a_silent_master_is_a_machine_that_is_down_and_a_lost_quorum_is_one_problem() {
+        assert_eq!(judge(&store(2, 1), &[]).1[1].subject, Some(machine("m3")));
+
+        assert!(lost_quorum(&store(2, 1).into()).items.is_empty());
+        let [lost] = &lost_quorum(&store(1, 2).into()).items[..] else { panic!("it is not one problem") };
+        assert_eq!(lost.subject, "cluster/quorum");
+        assert!(lost.fix.contains("m2, m3"), "{}", lost.fix);
     }
 
     #[test]

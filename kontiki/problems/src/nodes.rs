@@ -226,7 +226,7 @@ mod tests {
         count(&nodes("Unknown"), None).unwrap().assert(Level::Failed, &["not Ready: w1"]);
         count(&[], None).unwrap().assert(Level::Warning, &["no node"]);
         let mut objects = Problems::default();
-        objects.add(Topic::Node, "node/w1: is not ready".to_owned(), "start it".to_owned());
+        objects.add(Topic::Node, String::new(), "node/w1: is not ready".to_owned(), "start it".to_owned());
         assert_eq!(count(&nodes("False"), Some(&objects)), None);
         objects.findings()[0].assert(Level::Failed, &["nodes", "node/w1"]);
     }

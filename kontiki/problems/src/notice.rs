@@ -42,6 +42,14 @@ pub const DAMAGED_FILES: Notice = Notice {
         docs/how-to/masters.md#damaged-files",
 };
 
+/// A receiver of alerts keeps failing. Any master may post and withdraw this, under the name of the receiver's flag.
+pub const ALERTS_FAILING: Notice = Notice {
+    label: "kontiki.io/alerts-failing",
+    component: "kontiki-alerts",
+    user: "system:kontiki:alerts",
+    advice: "repair the receiver, let every master reach it, or correct the flag",
+};
+
 /// One kind of notice.
 pub struct Notice {
     label: &'static str,

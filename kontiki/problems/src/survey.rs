@@ -47,11 +47,31 @@ pub struct Timeouts {
     pub total: Duration,
 }
 
-/// Checks a cluster through its API. `objects` analyses its objects, and is dropped if there is no quorum.
-pub async fn find(access: ApiAccess, objects: impl Future<Output = Result<Problems>>) -> Result<Problems> {
-    let connection = Connection::Remote(access);
+/// Checks a cluster. `objects` analyses its objects, and is dropped if there is no quorum.
+pub async fn find(connection: &Connection, objects: impl Future<Output = Result<Problems>>) -> Result<Problems> {
     let store = connection.store_report().await;
-    Ok(Survey::of(&connection, &store, Some(objects), TIMEOUTS).await?.problems())
+    Ok(Survey::of(connection, &store, Some(objects), TIMEOUTS).await?.problems())
+}
+
+/// The checks of [`Scope::Machines`](crate::list::Scope), for a master that has these reports. `nodes` analyses the Node objects.
+pub async fn of_machines(
+    kube: &kube::Client,
+    group: &GroupReport,
+    upgrade: Summary,
+    nodes: impl Future<Output = Result<Problems>>,
+) -> Problems {
+    let (_, mut checks) = masters::judge(&group.store, &group.culprits);
+    checks.extend(group.store.backup.iter().flat_map(|report| backups::judge(Some(report), false)));
+    checks.push(upgrade::judge(upgrade));
+    checks.extend(notices::check(kube, &group.store).await.1);
+
+    let mut survey = Survey { checks, sick_masters: group.culprits.clone(), ..Survey::default() };
+    match within(TIMEOUTS.request, nodes).await {
+        Ok(objects) => survey.objects = Some(objects),
+        Err(error) => survey.skip("nodes", "cannot check the nodes", &error),
+    }
+    survey.name_culprits();
+    survey.problems()
 }
 
 async fn within<T>(limit: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
@@ -105,7 +125,9 @@ impl Survey {
         let culprits = self.agents.as_ref().map_or(&self.sick_masters, |agents| &agents.culprits);
         let check = |it: &Culprit| if it.symptom == "clock" { "clocks" } else { "machines" };
         self.checks.retain(|done| done.status != Level::Ok || culprits.iter().all(|it| check(it) != done.check));
-        self.checks.splice(..0, culprits.iter().map(|it| Finding::failed(check(it), &it.message, &it.fix)));
+        let finding =
+            |it: &Culprit| Finding::failed(check(it), &it.message, &it.fix).about(format!("impaired/{}", it.machine));
+        self.checks.splice(..0, culprits.iter().map(finding));
         if let Some(objects) = &mut self.objects {
             let is_explained = |(from, to): &(String, String)| culprits.iter().any(|it| it.explains(from, to));
             objects.items.retain(|problem| problem.paths.is_empty() || !problem.paths.iter().all(is_explained));
@@ -230,7 +252,7 @@ mod tests {
     fn a_culprit_comes_first_and_replaces_only_what_it_explains() {
         let mut objects = Problems::default();
         for (node, missed) in [("m1", &["m3"][..]), ("m2", &["m3", "w1"]), ("m3", &["m3"]), ("w1", &[])] {
-            objects.add(crate::list::Topic::Network, node.to_owned(), String::new());
+            objects.add(crate::list::Topic::Network, String::new(), node.to_owned(), String::new());
             objects.items.last_mut().unwrap().paths = missed.iter().map(|to| (node.into(), (*to).into())).collect();
         }
         let checks = vec![Finding::failed("backups", "overdue", "make one")];

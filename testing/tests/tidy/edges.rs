@@ -43,8 +43,8 @@ const EDGES: &str = "
         node-agent-network node-agent-runtime proto;
     kontiki-config: apimachinery kontiki-access kontiki-agent kontiki-host kontiki-master kontiki-upgrade;
     kontiki-host: apimachinery;
-    kontiki-inspect: api apimachinery client client-base ingress kontiki-access kontiki-api kontiki-host kontiki-problems
-        node-agent-network scheduler store;
+    kontiki-inspect: api apimachinery client client-base ingress kontiki-access kontiki-admin kontiki-api kontiki-host
+        kontiki-problems node-agent-network scheduler store;
     kontiki-local-cluster: apimachinery apiserver client controllers kontiki-access kontiki-admin kontiki-agent
         kontiki-config kontiki-host kontiki-master kontiki-pki kontiki-preflight kontiki-proxy linux node-agent
         node-agent-network node-agent-runtime sys;

@@ -1,9 +1,9 @@
 //! The HTTP client under `object_store`, on the TLS stack that the rest of Kontiki uses. It also signs the requests, since the
 //! library cannot send `Content-MD5`, which the signature must cover.
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::Result;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
@@ -18,11 +18,7 @@ use object_store::{
         HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
     },
 };
-use rustls::{
-    ClientConfig, RootCertStore,
-    pki_types::{CertificateDer, pem::PemObject as _},
-};
-use url::{Host, Url};
+use url::Url;
 
 use super::{
     Access, credentials,
@@ -48,22 +44,8 @@ pub(super) struct Client {
 impl Client {
     pub(super) fn new(endpoint: &Url, region: &str, access: &Access, bandwidth: Bandwidth) -> Result<Self> {
         let credential = Arc::new(credentials::load(access.credentials.as_deref())?);
-        let roots =
-            if endpoint.scheme() == "https" { roots(access.ca_file.as_deref())? } else { RootCertStore::empty() };
-        let tls = ClientConfig::builder_with_provider(Arc::new(tls_provider::provider()));
-        let tls = tls.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
-        let builder = reqwest::Client::builder()
-            .tls_backend_preconfigured(tls)
-            .user_agent(concat!("kontiki/", env!("CARGO_PKG_VERSION")))
-            .connect_timeout(CONNECT_TIMEOUT)
-            .tcp_user_timeout(UNACKNOWLEDGED_TIMEOUT)
-            .redirect(reqwest::redirect::Policy::none());
-        let is_loopback = match endpoint.host() {
-            Some(Host::Ipv4(address)) => address.is_loopback(),
-            Some(Host::Ipv6(address)) => address.is_loopback(),
-            host => host == Some(Host::Domain("localhost")),
-        };
-        let http = if is_loopback { builder.no_proxy() } else { builder }.build()?;
+        let builder = crate::outside::client(endpoint, access.ca_file.as_deref(), "--backup-ca-file")?;
+        let http = builder.connect_timeout(CONNECT_TIMEOUT).tcp_user_timeout(UNACKNOWLEDGED_TIMEOUT).build()?;
         Ok(Self { http, bandwidth, credential, region: region.to_owned() })
     }
 
@@ -82,18 +64,6 @@ impl Client {
         });
         signed.await.map_err(invalid)?
     }
-}
-
-fn roots(ca_file: Option<&Path>) -> Result<RootCertStore> {
-    let mut roots = RootCertStore::empty();
-    let Some(path) = ca_file else {
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        return Ok(roots);
-    };
-    let pem = CertificateDer::pem_file_iter(path).with_context(|| format!("--backup-ca-file {}", path.display()))?;
-    roots.add_parsable_certificates(pem.map_while(Result::ok));
-    ensure!(!roots.is_empty(), "--backup-ca-file {} holds no certificate: give a PEM file", path.display());
-    Ok(roots)
 }
 
 impl HttpConnector for Client {

@@ -120,6 +120,25 @@ pub(super) fn problems(world: &World, namespace: &str) -> Problems {
     Problems { problems, total, unreadable: world.unreadable(), unchecked, summary, is_excused }
 }
 
+/// The problems of the nodes that are machines.
+pub(super) fn machines(world: &World) -> summary::Problems {
+    let mut found = summary::Problems::default();
+    let lists = [(&NODES, world.objects(&NODES, ""))];
+    visit_problems(world, "", &lists, |finding| summarise(world, &finding, &mut found));
+    found.items.retain(|problem| problem.topic != Topic::Workload);
+    found
+}
+
+/// Whether a lost node is the only cause, apart from pods that fit on no other node.
+fn follows_from_lost_node(finding: &Finding) -> bool {
+    let leaves = finding.leaves().into_iter().filter(|leaf| leaf.needs_attention());
+    let causes = Vec::from_iter(leaves.map(|leaf| leaf.cause));
+    let of_placement = Cause::NoNodes..=Cause::NodeNotReady;
+    finding.object.r#type != NODES
+        && causes.contains(&Cause::NodeNotReady)
+        && causes.iter().all(|cause| of_placement.contains(cause) || *cause == Cause::ClaimLost)
+}
+
 /// Adds the line of one problem, with the gravest of its causes.
 fn summarise(world: &World, finding: &Finding, all: &mut summary::Problems) {
     let is_simulated = |node: &Node| node.metadata.labels.iter().any(|all| all.contains_key(client::simulated::LABEL));
@@ -137,10 +156,17 @@ fn summarise(world: &World, finding: &Finding, all: &mut summary::Problems) {
     let culprit = (leaf.object != finding.object).then(|| leaf.object.label());
     let parts = [Some(finding.object.describe()), culprit, Some(leaf.message.clone()), leaf.details.first().cloned()];
     let fix = leaf.fix.clone().unwrap_or_else(|| format!("see `kontiki why {}`", finding.object.arguments()));
-    all.add(topic(leaf), Vec::from_iter(parts.into_iter().flatten()).join(": "), fix);
+    let subject = match leaf.cause {
+        Cause::NodeNotReady | Cause::NodeSick if is_machine => summary::machine(&finding.object.name),
+        Cause::Backup => format!("backups of {}", finding.object.describe()),
+        _ => finding.object.describe(),
+    };
+
+    let added = all.add(topic(leaf), subject, Vec::from_iter(parts.into_iter().flatten()).join(": "), fix);
+    added.is_consequence = follows_from_lost_node(finding);
     if is_machine
         && matches!(leaf.cause, Cause::NodeNotReady | Cause::NodeNetwork)
-        && let (Some(node), Some(added)) = (world.get(&finding.object).typed(), all.items.last_mut())
+        && let Some(node) = world.get(&finding.object).typed()
     {
         added.paths = cluster::missed(world, node).into_iter().map(|to| (finding.object.name.clone(), to)).collect();
     }

@@ -262,6 +262,17 @@ fn nodes_restores_and_damage_are_not_mere_workloads() {
 }
 
 #[test]
+fn a_pod_on_a_lost_node_is_a_consequence_of_its_machine() {
+    let case = cases().into_iter().find(|case| case.title == "node-not-ready: under a pod").unwrap();
+    let found = overview(&case.objects, "").summary.items;
+    let subjects = Vec::from_iter(found.iter().map(|problem| (problem.subject.as_str(), problem.is_consequence)));
+    assert_eq!(subjects, [("machine/w1", false), ("pod/web in namespace shop", true)]);
+
+    let of_machines = solved(&case.objects, false, overview::machines).items;
+    assert_eq!(Vec::from_iter(of_machines.iter().map(|problem| &problem.message)), [&found[0].message]);
+}
+
+#[test]
 fn a_node_that_misses_a_sick_one_can_be_left_out() {
     let case = cases().into_iter().find(|case| case.title == "node-network: a closed port").unwrap();
     let found = || overview(&case.objects, "");
@@ -273,7 +284,7 @@ fn a_node_that_misses_a_sick_one_can_be_left_out() {
 #[test]
 fn a_failed_or_skipped_check_of_the_cluster_counts_although_no_object_is_broken() {
     let (mut failed, mut skipped) = (Problems::default(), Problems::default());
-    failed.add(Topic::Cluster, "master m2 does not respond".to_owned(), "start it".to_owned());
+    failed.add(Topic::Cluster, String::new(), "master m2 does not respond".to_owned(), "start it".to_owned());
     failed.items[0].check = "masters";
     skipped.unchecked.push("crashes: timed out".to_owned());
     let [failed, skipped, fine] =

@@ -11,7 +11,7 @@ use prometheus_client::{
 };
 use store::Store;
 
-use super::{Gauge, encode_gauge, on_scrape};
+use super::{Gauge, encode_gauge, label, on_scrape};
 
 const HAS_QUORUM: Gauge = ("kontiki_master_has_quorum", "1 while this master is part of a quorum");
 const REACHABLE: Gauge = ("kontiki_master_reachable", "1 for each master that responds to this one, else 0");
@@ -44,11 +44,6 @@ pub(super) fn register(api: &ApiServer, store: Store) {
         let metric = encoder.encode_descriptor(HAS_QUORUM.0, HAS_QUORUM.1, None, MetricType::Gauge)?;
         ConstGauge::new(i64::from(store.has_quorum())).encode(metric)
     });
-}
-
-/// The encoder does not escape a label.
-fn label(text: &str) -> String {
-    text.replace(['"', '\\', '\n'], "?")
 }
 
 /// A dead master and its replacement can have one name, and so share a series. That is 0 until the dead one is removed.

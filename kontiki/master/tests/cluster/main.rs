@@ -5,6 +5,8 @@
 #[cfg(test)]
 mod aggregation;
 #[cfg(test)]
+mod alerts;
+#[cfg(test)]
 mod availability;
 #[cfg(test)]
 mod bookmarks;
