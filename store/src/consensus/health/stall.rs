@@ -11,6 +11,8 @@ use tokio::time::Instant;
 pub(super) const STALLED: Duration = Duration::from_millis(750);
 /// The time over which lateness is added up.
 const SPAN: Duration = Duration::from_millis(1500);
+/// How long the followers need to agree that writes have stopped, and to elect one of them.
+const TAKEOVER: Duration = Duration::from_millis(300);
 /// Throughput has collapsed at this fraction of its peak.
 const COLLAPSE: f64 = 0.25;
 /// How fast the peak of throughput, and the longest gap, are forgotten.
@@ -84,23 +86,25 @@ impl Stall {
         recent.map(|interval| f64::from(interval.gained_bytes)).sum()
     }
 
-    fn has_collapsed(&self) -> bool {
-        self.throughput() <= self.peak * COLLAPSE
-    }
-
     /// For how much of the last [`SPAN`] the leader has been late.
     pub(super) fn lateness(&self) -> Duration {
         self.intervals.iter().map(|interval| interval.late).sum()
     }
 
-    /// Whether one request has waited for too long. `excused` is the wait that a healthy leader would cause.
-    pub(super) fn is_blocked(&self, excused: Duration) -> bool {
-        self.waited >= STALLED + excused + self.longest_gap.min(STALLED) && self.has_collapsed()
+    /// `explained` is the wait that a healthy leader would cause.
+    fn patience(&self, explained: Duration) -> Duration {
+        STALLED + explained + self.longest_gap.min(STALLED)
     }
 
     /// A lossy or congested link lets a response through now and then, so no single wait has to be long.
-    pub(super) fn has_stopped(&self, excused: Duration) -> bool {
-        self.is_blocked(excused) || self.lateness() >= STALLED && self.has_collapsed()
+    pub(super) fn has_stopped(&self, explained: Duration) -> bool {
+        let is_slow = self.waited >= self.patience(explained) || self.lateness() >= STALLED;
+        is_slow && self.throughput() <= self.peak * COLLAPSE
+    }
+
+    /// Whether no entry at all arrives, and the other followers have had the time to take over.
+    pub(super) fn is_cut_off(&self, explained: Duration) -> bool {
+        self.gap >= self.patience(explained) && self.waited >= self.patience(explained) + TAKEOVER
     }
 }
 
@@ -133,6 +137,10 @@ mod tests {
         assert!(!observe(&mut stall, 2000, 3000, 500).await, "one that is slower than at its peak");
         assert!(observe(&mut stall, 800, 3000, 100).await, "a trickle");
         assert!(!stall.has_stopped(Duration::from_secs(3)), "a distant leader");
+
+        assert!(!stall.is_cut_off(Duration::ZERO));
+        observe(&mut stall, 800, 3000, 0).await;
+        assert!(stall.is_cut_off(Duration::ZERO));
     }
 
     #[tokio::test(start_paused = true)]
@@ -163,7 +171,7 @@ mod tests {
             observe_late(&mut stall, 300, 300, true, 0).await;
             observe(&mut stall, 100, 0, 0).await;
         }
-        assert!(stall.has_stopped(Duration::ZERO) && !stall.is_blocked(Duration::ZERO));
+        assert!(stall.has_stopped(Duration::ZERO) && !stall.is_cut_off(Duration::ZERO));
 
         stall.forget_leader();
         assert!(!stall.has_stopped(Duration::ZERO));

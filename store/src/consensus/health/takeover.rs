@@ -25,8 +25,6 @@ const WAITING_TICK: Duration = Duration::from_millis(50);
 const HEAD_START: Duration = Duration::from_millis(300);
 /// How long a follower that has stood waits for votes, beyond what distance and disks explain, before it stands once more.
 const VOTES_WAIT: Duration = Duration::from_millis(150);
-/// A follower whose writes alone are blocked sends its clients away this much later, since a takeover may be about to happen.
-const ALONE: Duration = Duration::from_millis(300);
 /// A bad link may yet turn out to be a bad follower, for which the leader need not change.
 const LINK_WAIT: Duration = Duration::from_millis(1200);
 /// How long a new leader is kept although writes have stopped, or although it is impaired. Each further leader that does no
@@ -225,7 +223,7 @@ pub(crate) async fn run(replica: Weak<Replica>) {
         let explained = replica.explained_wait(leader);
         let has_stopped = stall.has_stopped(explained);
         replica.health.note_wait(suspicion, has_stopped.then_some(vote));
-        let is_cut_off = stall.is_blocked(explained + ALONE) && replica.has_working_quorum(vote.leader_id.term);
+        let is_cut_off = stall.is_cut_off(explained) && replica.has_working_quorum(vote.leader_id.term);
         replica.health.state.lock().is_cut_off = is_cut_off;
 
         let Some(turn) = tenure.turn(&replica) else { continue };
