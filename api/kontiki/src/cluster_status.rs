@@ -1,4 +1,4 @@
-//! The state of the cluster's own backups and upgrades, as one [`ClusterStatus`] that the leader keeps up to date.
+//! The state of the cluster's machines, backups and upgrades, as one [`ClusterStatus`] that the leader keeps up to date.
 //!
 //! The object is only a report. Masters act on rows of the store, which work without the API and which older releases can read, so
 //! changing or deleting the object has no effect, and the leader soon writes it again.
@@ -21,7 +21,7 @@ pub const UPGRADED: &str = "Upgraded";
 #[kube(group = "kontiki.io", version = "v1", kind = "ClusterStatus", plural = "clusterstatuses")]
 #[kube(status = "ClusterState", derive = "PartialEq", derive = "Default")]
 #[kube(
-    doc = "ClusterStatus reports on the cluster's backups and upgrades. The leader writes it, under the name cluster."
+    doc = "ClusterStatus reports on the cluster's machines, backups and upgrades. The leader writes it, under the name cluster."
 )]
 #[kube(validation = Rule::new("self.metadata.name == 'cluster'").message("the only ClusterStatus is named cluster"))]
 #[kube(printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].status"))]
@@ -44,7 +44,7 @@ pub struct ClusterStatusSpec {}
 #[serde(rename_all = "camelCase")]
 pub struct ClusterState {
     /// BackedUp is False while the cluster's backups fail or are overdue. Upgraded is Unknown while an upgrade is open, and False
-    /// once it has stopped. Ready is False if either is.
+    /// once it has stopped. Operational is False while a master or a node has a problem. Ready is False if any of them is.
     #[serde(default)]
     pub conditions: Vec<Condition>,
     /// The feature level, which decides what the masters may store. It rises when an upgrade is committed.

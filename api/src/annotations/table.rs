@@ -88,6 +88,7 @@ pub(super) const WRITTEN_BY_KONTIKI: &[(&str, &str, &str)] = &[
     ("kontiki.io/api-only kontiki.io/message", "Lease", "The label of a master that serves only the API, and the reason"),
     ("kontiki.io/writes-in-doubt", "Lease", "The label of a master that keeps writes which the cluster may have lost"),
     ("kontiki.io/damaged-files", "Lease", "The label of a master that has found damaged files on its disk"),
+    ("kontiki.io/alerts-failing", "Lease", "The label of a receiver of alerts that keeps failing"),
     ("kontiki.io/api-vip kontiki.io/external-addresses", "EndpointSlice", "The masters' virtual and external addresses"),
     ("kontiki.io/applied-generation kontiki.io/applied-hash kontiki.io/last-applied kontiki.io/release kontiki.io/reported",
         "the objects of a proxy", "What its controller last wrote and reported"),

@@ -62,6 +62,7 @@ impl Webhook {
 
     #[track_caller]
     fn assert_quiet(&self, time: Duration) {
+        #[allow(clippy::disallowed_methods, reason = "only time shows that no message comes")]
         sleep(time);
         assert_eq!(self.take(), [""; 0]);
     }
@@ -95,6 +96,7 @@ fn a_dead_leader_and_a_lost_quorum_are_reported_once_and_a_blip_is_not() {
 
     let leader = cluster.leader();
     cluster.cut(&leader);
+    #[allow(clippy::disallowed_methods, reason = "the fault has this length")]
     sleep(Duration::from_secs(8));
     cluster.mend(&leader);
     alerts.assert_quiet(QUIET);
