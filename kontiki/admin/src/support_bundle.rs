@@ -18,6 +18,7 @@ use kontiki_access::{
 };
 use kontiki_config::Config;
 use kontiki_host::config_file;
+use kontiki_problems::masters::api_address;
 use kube::client::Body;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -28,7 +29,6 @@ use crate::{
     doctor,
     local_service::{LocalService, accepted, text},
     node::listing,
-    problems::masters::api_address,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -169,7 +169,7 @@ fn member(member: &MemberReport, store: &StoreReport, has_quorum: bool) -> Optio
 }
 
 /// A master's API port, if it has one. That of one which the kubeconfig lacks is taken to be like the others'.
-pub(crate) fn api_address(known: &[SocketAddr], member: &MemberReport) -> Option<SocketAddr> {
+pub fn api_address(known: &[SocketAddr], member: &MemberReport) -> Option<SocketAddr> {
     let ip = member.address.parse::<IpAddr>().ok().filter(|_| !member.tie_breaker)?;
     known.iter().copied().find(|it| it.ip() == ip).or_else(|| Some(SocketAddr::new(ip, known.first()?.port())))
 }

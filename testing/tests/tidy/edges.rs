@@ -33,7 +33,7 @@ const EDGES: &str = "
     kontiki-access: apimachinery client client-base kontiki-api kontiki-host kontiki-pki proto store;
     kontiki-admin: api apimachinery apiserver client client-base kontiki-access kontiki-agent kontiki-api kontiki-backup
         kontiki-config kontiki-host kontiki-master kontiki-pki kontiki-preflight kontiki-problems kontiki-upgrade node-agent
-        node-agent-network node-agent-runtime proto scheduler store;
+        node-agent-runtime proto scheduler store;
     kontiki-agent: api apimachinery client kontiki-access kontiki-api kontiki-host kontiki-pki kontiki-upgrade
         node-agent;
     kontiki-allocator:;
