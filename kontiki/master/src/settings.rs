@@ -115,10 +115,7 @@ impl SharedSettings {
             return Ok(edits);
         }
 
-        // Otherwise its flags would still be edits if it missed the adoption, and would undo later changes.
-        let running = self.keeper.running();
-        self.keeper.follow(&running);
-
+        let running = self.keeper.offer();
         let key = offer_row(self.master.member_id);
         if self.others().next().is_some() && self.read::<Values>(&key)?.is_none_or(|(_, offered)| offered != running) {
             records::write(&self.store, vec![self.put(&key, &running)?]).await?;

@@ -13,6 +13,8 @@ use store::Store;
 
 use crate::{args::ServerArgs, checks::check_flags, own_settings, settings::SharedSettings};
 
+const INHERITED: &str = "this master cannot start with its flags and the cluster's settings, which `kontiki config` changes";
+
 /// The arguments that this master runs with: its own flags, and the last settings that it had from its cluster.
 pub(super) fn resolve(own: ServerArgs, keeper: &Keeper) -> Result<ServerArgs> {
     let flags = keeper.start(own_settings::of(&own))?;
@@ -26,7 +28,8 @@ pub(super) fn resolve(own: ServerArgs, keeper: &Keeper) -> Result<ServerArgs> {
             args
         }
     };
-    check_flags(&args)?;
+    let is_inheriting = flags != keeper.own().flags;
+    check_flags(&args).map_err(|error| if is_inheriting { error.context(INHERITED) } else { error })?;
 
     let running = keeper.running();
     let saved = &mut args.backup.saved_flags;

@@ -2,9 +2,10 @@
 //!
 //! A flag is an *edit* until the cluster has had the same value. An edit is in force at once: a master then hands it to the cluster,
 //! and a node keeps it for itself. From then on the flag is *absorbed*, and the service follows the cluster.
+//! Removing such a flag leaves the setting as it is, so that tidying one master's file turns nothing off.
 
 use std::{
-    fs,
+    fs, mem,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -42,6 +43,10 @@ struct State {
     accepted: Values,
     /// The values of its own flags that the cluster has had too.
     absorbed: Values,
+    /// The absorbed flags that a master no longer has. One that returns unchanged, as with an old `install` line, is no edit.
+    removed: Values,
+    /// Whether the cluster has adopted its masters' settings.
+    is_adopted: bool,
     candidate: Option<Candidate>,
     /// The ID of the last turn that it has taken. It is recorded first, so that no turn is taken twice.
     turn: i64,
@@ -50,13 +55,28 @@ struct State {
 }
 
 impl State {
-    /// The edits among these flags. A master whose flag was removed returns the setting to its default, unless that has changed since.
+    /// Whether a removed flag returns its setting to the default. It does before the adoption, when each master has its own
+    /// settings, and on masters that read no file, to which `kontiki up` gives the whole cluster's flags.
+    fn resets_removed(&self, own: &Own) -> bool {
+        let reads_no_file = own.flags.get("config").is_some_and(|path| path.concat() == "/dev/null");
+        own.scope == Scope::Masters && (!self.is_adopted || reads_no_file)
+    }
+
+    /// Remembers the absorbed flags that a master has lost, and takes back those that have returned.
+    fn note_removed(&mut self, own: &Own) {
+        if own.scope == Scope::Masters && !self.resets_removed(own) {
+            let known = mem::take(&mut self.removed).into_iter().chain(mem::take(&mut self.absorbed));
+            (self.absorbed, self.removed) = known.partition(|(key, _)| own.values.contains_key(key));
+        }
+    }
+
+    /// The edits among these flags. A removed flag resets no setting that has changed since.
     fn edits(&self, own: &Own, cluster: &Values) -> Values {
         let mut edits = own.values.clone();
         edits.retain(|key, setting| self.absorbed.get(key) != Some(&*setting));
 
         let removed =
-            self.absorbed.iter().filter(|(key, _)| own.scope == Scope::Masters && !own.values.contains_key(*key));
+            self.absorbed.iter().filter(|(key, _)| self.resets_removed(own) && !own.values.contains_key(*key));
         let still_shared = removed.filter(|(key, setting)| cluster.get(*key) == Some(*setting));
         edits.extend(still_shared.map(|(key, _)| (key.clone(), Setting::default())));
         edits
@@ -175,6 +195,7 @@ impl Keeper {
             }
         }
 
+        log_failure(self.update(memory, State::note_removed));
         let recorded = self.update(memory, |state, _| match &mut state.candidate {
             Some(candidate) if !candidate.has_started => candidate.has_started = true,
             _ => state.reject("it ended before it was ready with the new settings; its log has the details"),
@@ -184,6 +205,9 @@ impl Keeper {
         let Memory { state, own, .. } = &*memory;
         for key in state.overridden().iter().filter(|key| state.absorbed.get(*key) == own.values.get(*key)) {
             tracing::warn!(key, "this flag has no effect, because the cluster's setting has changed since: remove it");
+        }
+        for key in state.removed.keys().filter(|key| state.accepted.contains_key(*key)) {
+            tracing::info!(key, "the flag is gone, but the cluster keeps this setting until `kontiki config unset`");
         }
         let running = state.in_force(own, state.candidate.as_ref().map_or(&state.accepted, |it| &it.values));
         let flags = own.flags_for(&running, &self.dir)?;
@@ -234,8 +258,23 @@ impl Keeper {
 
     /// Takes note of the cluster's settings. False if the service needs a turn to apply them.
     pub fn follow(&self, cluster: &Values) -> bool {
+        self.take_note(cluster, true)
+    }
+
+    /// The settings that this master offers to a cluster that has adopted none yet.
+    pub fn offer(&self) -> Values {
+        // Otherwise its flags would still be edits if it missed the adoption, and would undo later changes.
+        let running = self.running();
+        self.take_note(&running, false);
+        running
+    }
+
+    fn take_note(&self, cluster: &Values, is_adopted: bool) -> bool {
         let memory = &mut *self.memory.lock();
-        log_failure(self.update(memory, |state, own| state.absorb(own, cluster)));
+        log_failure(self.update(memory, |state, own| {
+            state.is_adopted = is_adopted;
+            state.absorb(own, cluster);
+        }));
 
         let is_current = memory.state.in_force(&memory.own, cluster) == memory.running;
         if is_current && memory.state.accepted != *cluster {
@@ -371,16 +410,38 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_flag_resets_the_setting_on_a_master_and_is_inherited_on_a_node() {
-        for (scope, running) in [(Scope::Masters, ""), (Scope::Nodes, "helm")] {
+    fn a_removed_flag_leaves_the_setting() {
+        for scope in [Scope::Masters, Scope::Nodes] {
             let dir = tempfile::tempdir().unwrap();
             assert!(start(dir.path(), scope, "helm").0.follow(&values("helm")));
+
             let (keeper, word) = start(dir.path(), scope, "");
-            assert_eq!(word, running);
-            assert!(keeper.follow(&values("helm")) && keeper.follow(&values(running)));
-            assert_eq!(start(dir.path(), scope, "").1, running);
+            assert_eq!(word, "helm");
             assert_eq!(keeper.edits(&values("helm")), Values::new());
         }
+    }
+
+    #[test]
+    fn an_old_flag_that_returns_undoes_no_change() {
+        let dir = tempfile::tempdir().unwrap();
+        changed_by_the_cluster(dir.path(), Scope::Masters);
+        assert!(start(dir.path(), Scope::Masters, "").0.follow(&values("ingress")));
+        assert_eq!(start(dir.path(), Scope::Masters, "helm").1, "ingress");
+    }
+
+    #[test]
+    fn a_removed_flag_resets_the_setting_before_the_adoption_or_without_a_file() {
+        let dir = tempfile::tempdir().unwrap();
+        start(dir.path(), Scope::Masters, "helm").0.offer();
+        assert_eq!(start(dir.path(), Scope::Masters, "").1, "");
+
+        assert!(start(dir.path(), Scope::Masters, "helm").0.follow(&values("helm")));
+        let flags = Flags::from([("config".to_owned(), vec!["/dev/null".to_owned()])]);
+        let keeper = Keeper::new(dir.path());
+        keeper.start(Own { scope: Scope::Masters, flags, values: Values::new() }).unwrap();
+        assert_eq!(keeper.running(), Values::new());
+        assert!(keeper.follow(&values("helm")) && keeper.follow(&Values::new()));
+        assert_eq!(keeper.edits(&values("helm")), Values::new(), "so it cannot undo a later change");
     }
 
     #[test]
