@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::Result;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-use kontiki_access::{cluster::clusters, service_report::Settings};
+use kontiki_access::cluster::clusters;
 use kontiki_admin::{
     backup, config, doctor, image,
     kubeconfig::{self, KubeconfigArgs},
@@ -245,11 +245,6 @@ fn parse(mut line: Vec<OsString>) -> Cli {
     if lacks_cluster(&matches) {
         line.extend(["--dir".into(), clusters::current().into_os_string()]);
         matches = program.try_get_matches_from_mut(line).unwrap_or_else(|error| error.exit());
-    }
-    if let Some((name @ ("server" | "agent"), given)) = matches.subcommand()
-        && let Some(service) = program.find_subcommand(name)
-    {
-        Settings::given(service, given).record();
     }
     Cli::from_arg_matches_mut(&mut matches).unwrap_or_else(|error| error.format(&mut program).exit())
 }

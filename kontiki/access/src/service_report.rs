@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, sync::OnceLock};
 
-use clap::{ArgMatches, Command, parser::ValueSource};
 use serde::{Deserialize, Serialize};
 
 /// A master's route for its [`ServiceReport`].
@@ -26,7 +25,7 @@ static OWN_SETTINGS: OnceLock<Settings> = OnceLock::new();
 pub struct ServiceReport {
     /// The name of the master or the node.
     pub name: String,
-    /// What it was started with.
+    /// What it runs with, including the settings that it inherits.
     pub settings: Settings,
     /// The end of its log, as it was written.
     pub log: String,
@@ -48,17 +47,6 @@ impl Settings {
         Self(all)
     }
 
-    /// What a command has got from flags and variables, without the defaults.
-    pub fn given(command: &Command, matches: &ArgMatches) -> Self {
-        let given = command.get_arguments().filter_map(|flag| {
-            let id = flag.get_id().as_str();
-            let values = matches.try_get_raw(id).ok()??.map(|value| value.to_string_lossy().into_owned());
-            let is_default = matches.value_source(id) == Some(ValueSource::DefaultValue);
-            (!is_default).then_some((flag.get_long()?.to_owned(), values.collect()))
-        });
-        Self::new(given.collect())
-    }
-
     /// Makes these the settings that this process reports.
     pub fn record(self) {
         OWN_SETTINGS.get_or_init(|| self);
@@ -72,20 +60,16 @@ impl Settings {
 
 #[cfg(test)]
 mod tests {
-    use clap::{Arg, ArgAction};
     use serde_json::json;
 
     use super::*;
 
     #[test]
-    fn an_unknown_setting_is_hidden_and_a_default_is_left_out() {
-        let flag = |name: &'static str| Arg::new(name).long(name);
-        let flags =
-            [flag("zone"), flag("later"), flag("init").action(ArgAction::SetTrue), flag("dir").default_value("/")];
-        let mut command = Command::new("server").args(flags);
-        let matches = command.try_get_matches_from_mut(["server", "--zone=a", "--later=1234", "--init"]).unwrap();
+    fn an_unknown_setting_is_hidden() {
+        let flags = [("zone", "a"), ("later", "1234"), ("init", "true")];
+        let flags = flags.map(|(key, word)| (key.to_owned(), vec![word.to_owned()]));
 
-        let settings = serde_json::to_value(Settings::given(&command, &matches)).unwrap();
+        let settings = serde_json::to_value(Settings::new(flags.into())).unwrap();
         assert_eq!(settings, json!({ "zone": ["a"], "later": [HIDDEN], "init": ["true"] }));
     }
 }

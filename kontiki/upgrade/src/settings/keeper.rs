@@ -11,6 +11,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
+use kontiki_access::service_report::Settings;
 use kontiki_host::files::{self, Format};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -216,6 +217,7 @@ impl Keeper {
         }
         memory.running = running;
         memory.flags.clone_from(&flags);
+        Settings::new(flags.clone()).record();
         Ok(flags)
     }
 
