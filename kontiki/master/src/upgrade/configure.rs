@@ -1,6 +1,7 @@
 //! Changes of the shared settings, by `kontiki config` or by a master's own flags, and the overview of them.
 
 use anyhow::{Result, anyhow, bail, ensure};
+use kontiki_access::backup_record::KEY_EXPORTED;
 use kontiki_upgrade::{
     launcher::is_test_run,
     protocol::Service,
@@ -73,6 +74,12 @@ impl Upgrades {
                 if let Err(refusal) = self.check_may_change(current.as_ref(), problems.first().map(|(_, why)| why)) {
                     return Ok(Err(refusal));
                 }
+                if needs_recovery_key(changes, &values) && self.store().view().get(KEY_EXPORTED.as_bytes()).is_none() {
+                    return Ok(Err(anyhow!(
+                        "no backup at backup-to opens without the recovery key, and nobody has that yet: run \
+                         `kontiki backup key > recovery.key`, and keep that file outside the cluster"
+                    )));
+                }
             }
             if let Err(refusal) = shared.check(&values) {
                 return Ok(Err(refusal));
@@ -134,10 +141,36 @@ impl Upgrades {
     }
 }
 
+/// Whether these changes, which result in `values`, send backups away that only the cluster's recovery key opens.
+fn needs_recovery_key(changes: &Values, values: &Values) -> bool {
+    let concerns_backups = changes.contains_key("backup-to") || changes.contains_key("backup-recipient");
+    let is_remote = values.get("backup-to").is_some_and(|setting| setting.words.concat() != "off");
+    concerns_backups && is_remote && !values.contains_key("backup-recipient")
+}
+
 fn departures(report: &Report, revision: i64) -> Vec<String> {
     let is_behind = report.revision != revision || report.is_outdated;
     let mut found = Vec::from_iter(is_behind.then(|| "has not applied the last change".to_owned()));
     found.extend(report.edited.iter().map(|key| format!("uses its own --{key}")));
     found.extend(report.overridden.iter().map(|key| format!("has an outdated --{key}, which it ignores: remove it")));
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use kontiki_upgrade::settings::Setting;
+
+    use super::*;
+
+    #[test]
+    fn remote_backups_need_the_recovery_key_or_a_recipient() {
+        let one = |key: &str, word: &str| Values::from([(key.to_owned(), Setting::of_words(vec![word.to_owned()]))]);
+        let remote = one("backup-to", "/mnt/backups");
+        assert!(needs_recovery_key(&remote, &remote));
+        assert!(!needs_recovery_key(&remote, &changed(&remote, &one("backup-recipient", "age1"))));
+        assert!(!needs_recovery_key(&one("backup-keep", "3"), &remote));
+
+        let off = one("backup-to", "off");
+        assert!(!needs_recovery_key(&off, &off));
+    }
 }
