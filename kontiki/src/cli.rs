@@ -205,6 +205,7 @@ pub fn main() -> ExitCode {
     }
     if let Some(dir) = kontiki_config::service_dir(&line) {
         log::to_stderr();
+        launcher::check_restarts_with(kontiki_config::check_restart);
         match launcher::launch(&dir) {
             Ok(true) => {}
             Ok(false) => return ExitCode::SUCCESS,

@@ -283,9 +283,31 @@ pub fn complete(mut line: Vec<OsString>) -> Result<Vec<OsString>> {
     Ok(line)
 }
 
+/// Fails if the service of this command line would not start again, with its configuration file as that is now.
+pub fn check_restart(line: Vec<OsString>) -> Result<()> {
+    let Some((service, _)) = started_by(&line) else { return Ok(()) };
+    let words = complete(line)?.into_iter().skip(2);
+    let matches = service.command().try_get_matches_from(words).map_err(|error| anyhow!(summary(&error)))?;
+    match service {
+        Service::Server => kontiki_master::check_restart(&ServerArgs::from_arg_matches(&matches)?),
+        Service::Agent => Ok(()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_unfinished_edit_is_found_before_a_restart() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let check = |text: &str| {
+            std::fs::write(&file, text).unwrap();
+            check_restart(["kontiki", "agent", "--config", file.path().to_str().unwrap()].map(OsString::from).to_vec())
+        };
+        check("max-pods: 5\n").unwrap();
+        assert!(format!("{:#}", check("max-pods:\n").unwrap_err()).contains("it has no value"));
+    }
 
     #[test]
     fn a_services_directory_is_found_among_settings_of_a_later_version() {

@@ -58,6 +58,7 @@ pub use creation::{check_pool, check_unchanged, describe, ensure_empty, save};
 pub use first_tokens::FIRST_MASTER_TOKEN_USES;
 pub use manifests::MANIFESTS_DIR;
 pub use origin::origin_row;
+pub use own_settings::check_restart;
 pub use rejoin::{must_rejoin, other_apis, other_stores};
 pub use scheduler_config::SchedulerConfig;
 pub use server::{own_master, rejoin_with_token, run};

@@ -3,12 +3,14 @@
 //! A new binary first has a test run as a child of the former one. Only if it becomes ready does it replace that process.
 
 use std::{
-    env, fs,
+    env,
+    ffi::OsString,
+    fs,
     os::unix::process::CommandExt as _,
     path::{Path, PathBuf},
     process::Command,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -41,6 +43,21 @@ const REAPER_STACK_BYTES: usize = 64 << 10;
 /// The ID of the process that started this service, which in a test run is not this process's parent.
 pub fn service_manager() -> u32 {
     env::var(MANAGER_VARIABLE).ok().and_then(|id| id.parse().ok()).unwrap_or_else(std::os::unix::process::parent_id)
+}
+
+/// Fails if the service of this command line would not start again.
+pub type RestartCheck = fn(Vec<OsString>) -> Result<()>;
+
+static RESTART_CHECK: OnceLock<RestartCheck> = OnceLock::new();
+
+/// Sets what a rollout asks before it stops this process. Only the program knows the flags of both services.
+pub fn check_restarts_with(check: RestartCheck) {
+    RESTART_CHECK.get_or_init(|| check);
+}
+
+pub(crate) fn check_restart() -> Result<()> {
+    let Some(check) = RESTART_CHECK.get() else { return Ok(()) };
+    check(env::args_os().collect()).context("it keeps running, because it could not start again")
 }
 
 /// Whether this process is the test run of a new binary.

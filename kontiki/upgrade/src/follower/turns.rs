@@ -11,6 +11,7 @@ use tokio::{
 
 use super::{EXCHANGE_TIMEOUT, Link, PAUSE, prove_ready};
 use crate::{
+    launcher::check_restart,
     protocol::failure_text,
     rollout::{Action, Report, Task},
     settings::{
@@ -80,9 +81,12 @@ async fn take_turn(task: &Task, keeper: &Keeper, wanted: &Wanted, reboot_command
     keeper.begin_turn(task.turn)?;
     tracing::info!("it is this service's turn in a {}", task.action);
     match (task.action, reboot_command) {
-        (Action::Configure, _) => keeper.apply(&wanted.values, task.timeout_seconds),
-        (Action::Restart, _) => Ok(true),
-        (Action::Reboot, Some(command)) => reboot(command).await.map(|()| false),
+        (Action::Configure, _) if !keeper.apply(&wanted.values, task.timeout_seconds)? => Ok(false),
+        (Action::Configure | Action::Restart, _) => check_restart().map(|()| true),
+        (Action::Reboot, Some(command)) => {
+            check_restart()?;
+            reboot(command).await.map(|()| false)
+        }
         (Action::Reboot, None) => Ok(false),
     }
 }

@@ -183,11 +183,9 @@ impl Keeper {
         self.save(&state)
     }
 
-    /// The flags that the service is to run with. This needs no master.
-    pub fn start(&self, own: Own) -> Result<Flags> {
-        let memory = &mut *self.memory.lock();
-        memory.state = self.load()?;
-        memory.own = own;
+    /// The state on the disk, for a process with these flags.
+    fn recall(&self, own: Own) -> Result<Memory> {
+        let mut memory = Memory { state: self.load()?, own, ..Memory::default() };
         for (key, last) in memory.state.absorbed.iter().filter(|(_, last)| !last.files.is_empty()) {
             if let Some(unread) = memory.own.values.get_mut(key).filter(|setting| !setting.words.is_empty()) {
                 tracing::warn!(key, "cannot read the file of this setting, so the cluster's copy is used");
@@ -195,7 +193,22 @@ impl Keeper {
                 memory.own.flags.remove(key);
             }
         }
+        Ok(memory)
+    }
 
+    /// The flags of a start with the last settings that have worked. It writes their files to `dir`, and changes nothing else.
+    pub fn preview(&self, own: Own, dir: &Path) -> Result<Flags> {
+        let Memory { mut state, own, .. } = self.recall(own)?;
+        state.note_removed(&own);
+        let values = state.in_force(&own, &state.accepted);
+        write_files(&values, dir)?;
+        own.flags_for(&values, dir)
+    }
+
+    /// The flags that the service is to run with. This needs no master.
+    pub fn start(&self, own: Own) -> Result<Flags> {
+        let memory = &mut *self.memory.lock();
+        *memory = self.recall(own)?;
         log_failure(self.update(memory, State::note_removed));
         let recorded = self.update(memory, |state, _| match &mut state.candidate {
             Some(candidate) if !candidate.has_started => candidate.has_started = true,
