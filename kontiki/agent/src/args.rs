@@ -77,7 +77,7 @@ pub struct AgentArgs {
     /// The parent cgroup of this node's pods
     #[arg(long, default_value = "kontiki")]
     pub cgroup_root: String,
-    /// Turn off built-in components: load-balancer, ingress, gateway, network-policy, local-storage, helm, coredns, pod-network, service-proxy; give every machine the same
+    /// Turn off built-in components: load-balancer, ingress, gateway, network-policy, local-storage, helm, coredns, pod-network, service-proxy; shared by the cluster
     #[arg(long, value_name = "NAME,...")]
     pub disable: Vec<Disabled>,
     #[command(flatten)]

@@ -81,7 +81,7 @@ pub struct ServerArgs {
     /// The address that leads to this master from outside, behind 1:1 NAT; nodes and clients there use it
     #[arg(long, value_name = "ADDRESS", value_parser = flags::external_address)]
     pub external_address: Option<IpAddr>,
-    /// A free address on the masters' link, which the leader holds for the API; give every master the same
+    /// A free address on the masters' link, which the leader holds for the API; shared by all masters
     #[arg(long, value_name = "ADDRESS")]
     pub api_vip: Option<IpAddr>,
     /// How long a stopping master keeps serving while /readyz fails, so that a load balancer can drop it
@@ -106,42 +106,42 @@ pub struct ServerArgs {
     pub(crate) cluster_domain: String,
     #[command(flatten)]
     pub(crate) node_ports: NodePortArgs,
-    /// Free addresses in the nodes' subnet for Services of type LoadBalancer, as FIRST-LAST or CIDR; give every master the same
+    /// Free addresses in the nodes' subnet for Services of type LoadBalancer, as FIRST-LAST or CIDR; shared by all masters
     #[arg(long, value_name = "RANGE,...")]
     pub load_balancer_pool: Vec<controllers::load_balancer::Pool>,
-    /// Turn off built-in components: load-balancer, ingress, gateway, network-policy, local-storage, helm, coredns, pod-network, service-proxy; give every machine the same
+    /// Turn off built-in components: load-balancer, ingress, gateway, network-policy, local-storage, helm, coredns, pod-network, service-proxy; shared by the cluster
     #[arg(long, value_name = "NAME,...")]
     pub disable: Vec<Disabled>,
     #[command(flatten)]
     pub(crate) k3s: kontiki_access::k3s_switches::K3sSwitches,
-    /// The image that runs Helm for a HelmChart without a jobImage; give every master the same
+    /// The image that runs Helm for a HelmChart without a jobImage; shared by all masters
     #[arg(long, value_name = "IMAGE", default_value = controllers::helm::DEFAULT_IMAGE)]
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub(crate) helm_job_image: String,
-    /// The namespaces whose HelmCharts run as cluster-admin, or * for all; whoever can edit one gets that role. Give every master the same
+    /// The namespaces whose HelmCharts run as cluster-admin, or * for all; whoever can edit one gets that role; shared by all masters
     #[arg(long, value_name = "NAME,...", value_delimiter = ',', default_value = "kube-system")]
     pub(crate) helm_admin_namespaces: Vec<String>,
     /// Enable or disable API versions, as with kube-apiserver: api/beta=true, batch/v1/cronjobs=false
     #[arg(long, value_name = "API=BOOL", value_delimiter = ',', env = "KONTIKI_RUNTIME_CONFIG")]
     pub(crate) runtime_config: Vec<String>,
-    /// Turn on admission plugins, as with kube-apiserver: DenyServiceExternalIPs; give every master the same
+    /// Turn on admission plugins, as with kube-apiserver: DenyServiceExternalIPs; shared by all masters
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     pub(crate) enable_admission_plugins: Vec<String>,
-    /// A KubeSchedulerConfiguration with the scheduler's profiles; give every master the same
+    /// A KubeSchedulerConfiguration with the scheduler's profiles; shared by all masters
     #[arg(long, value_name = "FILE", env = "KONTIKI_SCHEDULER_CONFIG", value_parser = SchedulerConfig::read)]
     pub(crate) scheduler_config: Option<SchedulerConfig>,
-    /// Evict replicas that share a node when another node can take them, within their disruption budgets; give every master the same
+    /// Evict replicas that share a node when another node can take them, within their disruption budgets; shared by all masters
     #[arg(long)]
     pub(crate) rebalance_replicas: bool,
-    /// How long a pod without a toleration of its own stays on a node that is not ready; give every master the same
+    /// How long a pod without a toleration of its own stays on a node that is not ready; shared by all masters
     #[arg(long, value_name = "SECONDS", default_value_t = apiserver::Config::UNREACHABLE_TOLERATION_SECONDS)]
     #[arg(value_parser = clap::value_parser!(i64).range(0..), allow_negative_numbers = true)]
     pub(crate) default_not_ready_toleration_seconds: i64,
-    /// How long a pod without a toleration of its own stays on a node that is unreachable; give every master the same
+    /// How long a pod without a toleration of its own stays on a node that is unreachable; shared by all masters
     #[arg(long, value_name = "SECONDS", default_value_t = apiserver::Config::UNREACHABLE_TOLERATION_SECONDS)]
     #[arg(value_parser = clap::value_parser!(i64).range(0..), allow_negative_numbers = true)]
     pub(crate) default_unreachable_toleration_seconds: i64,
-    /// How long a node must be silent before it counts as lost [default: 10s if the other nodes miss it too, 55s if they still reach it, 50s if none probes it]; give every master the same
+    /// How long a node must be silent before it counts as lost [default: 10s if the other nodes miss it too, 55s if they still reach it, 50s if none probes it]; shared by all masters
     #[arg(long, value_name = "DURATION", value_parser = grace_period)]
     pub(crate) node_monitor_grace_period: Option<Duration>,
     /// How many terminated pods are kept before the oldest are deleted; 0 keeps all

@@ -56,10 +56,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_flag_whose_help_asks_for_the_same_value_is_shared() {
+    fn every_flag_whose_help_says_so_is_shared() {
         for (key, flag) in Service::ALL.into_iter().flat_map(Service::flags) {
-            let asks = flag.get_help().is_some_and(|help| help.to_string().contains(" the same"));
-            assert!(!asks || is_shared(&key), "{key}");
+            let says_so = flag.get_help().is_some_and(|help| help.to_string().contains("; shared by "));
+            assert!(!says_so || is_shared(&key), "{key}");
         }
     }
 }

@@ -12,7 +12,7 @@ use controllers::acme::{Options, WEEKLY_LIMIT};
 
 /// The CA of the Ingresses and Gateways that have the annotation.
 #[derive(Args, Clone, Debug)]
-#[command(next_help_heading = "HTTPS certificates (give every master the same)")]
+#[command(next_help_heading = "HTTPS certificates (shared by all masters)")]
 pub(crate) struct AcmeArgs {
     /// The ACME CA for the annotation kontiki.io/acme: letsencrypt, letsencrypt-staging, or a directory's URL
     #[arg(long, value_name = "URL", value_parser = directory)]

@@ -6,7 +6,7 @@ use clap::Args;
 
 /// Where the cluster reports its problems.
 #[derive(Args, Clone, Debug)]
-#[command(next_help_heading = "Alerts (give every master the same)")]
+#[command(next_help_heading = "Alerts (shared by all masters)")]
 pub(crate) struct AlertArgs {
     /// Post each problem of `kontiki why` here when it begins and ends, in Alertmanager's webhook format
     #[arg(long, value_name = "URL", hide_env_values = true)]

@@ -10,7 +10,7 @@ use super::webhooks::AuditWebhookArgs;
 
 /// Whose tokens are accepted.
 #[derive(Args, Clone, Debug)]
-#[command(next_help_heading = "Authentication (give every master the same)")]
+#[command(next_help_heading = "Authentication (shared by all masters)")]
 pub(crate) struct AuthenticationArgs {
     /// An AuthenticationConfiguration with OIDC issuers; reloaded when it changes
     #[arg(long, value_name = "FILE")]

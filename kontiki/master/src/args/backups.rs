@@ -16,13 +16,13 @@ use super::INTERVAL_MIN;
 /// When backups are made, where they go and how many are kept.
 #[derive(Args, Clone, Debug)]
 pub struct BackupArgs {
-    /// Also send backups to a mounted directory, or to s3://BUCKET/PREFIX?endpoint=URL&region=NAME; give every master the same
+    /// Also send backups to a mounted directory, or to s3://BUCKET/PREFIX?endpoint=URL&region=NAME; shared by all masters
     #[arg(long, value_name = "URL|off", value_parser = destination)]
     backup_to: Option<Destination>,
     /// The credentials and the CA for S3.
     #[command(flatten)]
     pub bucket: BucketArgs,
-    /// The most that this master sends to --backup-to each second, and receives, such as 10Mbit; give every master the same
+    /// The most that this master sends to --backup-to each second, and receives, such as 10Mbit; shared by all masters
     #[arg(long, value_name = "RATE|off", default_value = "off")]
     backup_bandwidth: Bandwidth,
     /// How often a backup is made
@@ -34,7 +34,7 @@ pub struct BackupArgs {
     /// Also keep the last backup of each of this many days
     #[arg(long, value_name = "DAYS", default_value_t = 14)]
     backup_keep_daily: usize,
-    /// Encrypt backups to this age public key instead of the cluster's recovery key; repeatable; give every master the same
+    /// Encrypt backups to this age public key instead of the cluster's recovery key; repeatable; shared by all masters
     #[arg(long, value_name = "KEY", value_delimiter = ',', value_parser = key::recipient)]
     pub(crate) backup_recipient: Vec<Recipient>,
     /// The flags that a backup keeps for the master that is restored from it.

@@ -15,7 +15,7 @@ const AUDIT_FILE: &str = "audit_webhook_config_file";
 
 /// The webhooks for token reviews and access reviews.
 #[derive(Args, Clone, Debug)]
-#[command(next_help_heading = "Authentication and authorization webhooks (give every master the same)")]
+#[command(next_help_heading = "Authentication and authorization webhooks (shared by all masters)")]
 pub(crate) struct ReviewWebhookArgs {
     /// Ask the webhook in this kubeconfig about unknown bearer tokens; reloaded when it changes
     #[arg(long, value_name = "FILE")]
