@@ -27,6 +27,7 @@ use kontiki_backup::{
 use kontiki_host::text::{age, align};
 use kontiki_master::{BACKUPS_DIR, Backups, BucketArgs, ListedBackup, MasterArgs, recovery_key_file};
 use kontiki_pki::{master_key, records};
+use kontiki_upgrade::settings::is_credential;
 use tokio::time::timeout;
 
 use crate::{
@@ -325,7 +326,9 @@ async fn restore(args: &RestoreArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     say(&backup.describe());
     backup.volumes(&args.bucket.access()).await.inspect(|text| say(text));
     let master = backup.saved.plant(&args.dir, &args.master, None, say).await?;
-    let settings = backup.settings(&args.dir.join(restore::FILES_DIR), |_| true)?;
+    let files_dir = args.dir.join(restore::FILES_DIR);
+    let settings = backup.settings(&files_dir, |key| !is_credential(key))?;
+    let credentials = backup.settings(&files_dir, is_credential)?;
     backup.left_out().inspect(|text| say(text));
     say(&format!(
         "{dir} holds the new master {}. Start it with `kontiki install server --dir {dir}`; further masters join it with a token.",
@@ -337,6 +340,13 @@ async fn restore(args: &RestoreArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
             "The saved masters had these settings, for its configuration file:\n{}",
             settings.to_text("").trim_end()
         ));
+    }
+
+    if !credentials.0.is_empty() {
+        let file = files_dir.join("alerts.yaml");
+        kontiki_host::files::private_folder(&files_dir)?;
+        kontiki_host::files::write_durably(&file, credentials.to_text("").as_bytes(), 0o600)?;
+        say(&format!("The lines with their URLs for alerts, which are credentials, are in {}.", file.display()));
     }
     Ok(())
 }

@@ -79,6 +79,11 @@ pub fn is_shared(key: &str) -> bool {
     Scope::Masters.has(key) || Scope::Nodes.has(key)
 }
 
+/// Whether the setting's value is a credential by itself, and so is never printed unasked.
+pub fn is_credential(key: &str) -> bool {
+    ["alert-to", "alert-heartbeat-to"].contains(&key)
+}
+
 /// Whether a running service reads this setting's file again when it changes.
 fn is_reloaded(key: &str) -> bool {
     ["audit-policy-file", "authentication-config", "backup-credentials", REGISTRIES].contains(&key)
@@ -114,7 +119,7 @@ impl Setting {
         match self.files.get(key) {
             Some(text) => format!("(a file of {} bytes)", text.len()),
             None if self.words.is_empty() => "(the default)".to_owned(),
-            None if key.starts_with("alert-") => "(hidden)".to_owned(),
+            None if is_credential(key) => "(hidden)".to_owned(),
             None => self.words.join(","),
         }
     }
@@ -172,7 +177,7 @@ mod tests {
     #[test]
     fn a_difference_shows_no_credential() {
         let values = Values::from([
-            ("alert-url".to_owned(), Setting::of_words(vec!["https://hooks.test/sesame".to_owned()])),
+            ("alert-to".to_owned(), Setting::of_words(vec!["https://hooks.test/sesame".to_owned()])),
             ("backup-credentials".to_owned(), Setting::of_file("backup-credentials", "sesame".to_owned())),
             ("backup-keep".to_owned(), Setting::of_words(vec!["3".to_owned()])),
         ]);
