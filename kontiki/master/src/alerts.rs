@@ -190,7 +190,8 @@ impl Alerts {
     }
 
     async fn send_test(&self) -> Result<()> {
-        let receiver = self.receivers.problems.as_ref().context("there is no receiver: run `kontiki config set alert-to=URL`")?;
+        let receiver =
+            self.receivers.problems.as_ref().context("there is no receiver: run `kontiki config set alert-to=URL`")?;
         let cluster_id = self.upgrades.master.settings.cluster_id;
         let mut alert = Alert::signal("KontikiTest", "An administrator is testing the alerts.", clock::now());
         receiver.post(cluster_id, &alert).await?;

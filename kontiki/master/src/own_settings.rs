@@ -4,12 +4,19 @@ use std::fs;
 
 use anyhow::{Result, ensure};
 use apimachinery::text::printable;
-use kontiki_pki::{identity::Master, join::{
-    client::{self, Refused},
-    preview::{self, Preview},
-    token::{Role, Token},
-}};
-use kontiki_upgrade::settings::{Scope, Values, changed, differences, flags::{self, Own}, keeper::Keeper};
+use kontiki_pki::{
+    identity::Master,
+    join::{
+        client::{self, Refused},
+        preview::{self, Preview},
+        token::{Role, Token},
+    },
+};
+use kontiki_upgrade::settings::{
+    Scope, Values, changed, differences,
+    flags::{self, Own},
+    keeper::Keeper,
+};
 
 use crate::{args::ServerArgs, checks::check_flags, settings::read_setting_file};
 

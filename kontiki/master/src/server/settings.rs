@@ -13,7 +13,8 @@ use store::Store;
 
 use crate::{args::ServerArgs, checks::check_flags, own_settings, settings::SharedSettings};
 
-const INHERITED: &str = "this master cannot start with its flags and the cluster's settings, which `kontiki config` changes";
+const INHERITED: &str =
+    "this master cannot start with its flags and the cluster's settings, which `kontiki config` changes";
 
 /// The arguments that this master runs with: its own flags, and the last settings that it had from its cluster.
 pub(super) fn resolve(own: ServerArgs, keeper: &Keeper) -> Result<ServerArgs> {
