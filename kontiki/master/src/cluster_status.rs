@@ -255,7 +255,7 @@ fn conditions(backups: Option<&BackupReport>, upgrade: &Summary, found: &Problem
         None => Condition::ready(
             Status::True,
             "Healthy",
-            "Masters and nodes are well, backups are made, and no upgrade is open.",
+            "Backups are made, no upgrade is open, and masters and nodes are well.",
             now,
         ),
     };
