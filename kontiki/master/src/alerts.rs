@@ -21,15 +21,16 @@ use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use self::ledger::Alert;
-pub(crate) use self::receiver::Receivers;
 pub use self::{
     outbox::{Delivery, Outbox, Place},
     receiver::Receiver,
 };
+pub(crate) use self::{planned::excuse_planned, receiver::Receivers};
 use crate::{args::ServerArgs, components, last_error::LastError, reply::Reply, upgrade::Upgrades};
 
 mod ledger;
 mod outbox;
+mod planned;
 mod receiver;
 
 /// `POST` sends a test alert and its end.
@@ -124,7 +125,7 @@ impl Alerts {
             if let Ok(found) = &found
                 && store.has_quorum()
             {
-                outbox.observe(Scope::Everything, found, Instant::now());
+                outbox.observe(Scope::Everything, &excuse_planned(store, found), Instant::now());
             }
             last_error.log(found.map(drop), "cannot look for problems now");
         }

@@ -1,6 +1,6 @@
 //! The leader checks the machines, and reports the result as the ClusterStatus, as metrics and as alerts.
 //!
-//! It follows the nodes, the other masters, and the rows of the backups and of the upgrade. When one changes, and otherwise once a
+//! It follows the nodes, the other masters, and the rows of the backups, the upgrade and the rollout. When one changes, and otherwise once a
 //! minute, it runs the checks that `kontiki why` has for them, so all agree. The object is written only if it differs, and only once
 //! the feature level allows it; the metrics do not wait for that.
 //!
@@ -33,10 +33,10 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    alerts::{Alerts, Outbox, RECHECK},
+    alerts::{Alerts, Outbox, RECHECK, excuse_planned},
     components,
     failure_metrics::{self, Summaries, encode_gauge, label, on_scrape},
-    upgrade::Upgrades,
+    upgrade::{Upgrades, rollout},
 };
 
 /// The type of the condition about all problems of [`Scope::Machines`] that no other condition has.
@@ -97,7 +97,7 @@ struct Reporter<'a> {
 #[derive(PartialEq)]
 struct Inputs {
     feature_level: u32,
-    /// The revisions of the rows of the backups and of the upgrade.
+    /// The revisions of the rows of the backups, the upgrade and the rollout.
     revisions: Vec<i64>,
     silent_masters: usize,
     impairments: usize,
@@ -175,7 +175,8 @@ impl<'a> Reporter<'a> {
     fn inputs(&self) -> Inputs {
         let store = &self.upgrades.service.store;
         let backups = records::rows(&store.view(), backup_record::ROWS);
-        let rows = backups.into_iter().flatten().chain(self.upgrades.plan_row());
+        let rollout = store.view().get(rollout::PLAN.as_bytes());
+        let rows = backups.into_iter().flatten().chain(self.upgrades.plan_row()).chain(rollout);
         Inputs {
             feature_level: store.feature_level(),
             revisions: rows.map(|row| row.mod_revision).collect(),
@@ -197,7 +198,7 @@ impl<'a> Reporter<'a> {
         // A leader that is cut off would blame all the others.
         ensure!(store.has_quorum(), "there is no quorum");
         if let Some(outbox) = &self.outbox {
-            outbox.observe(Scope::Machines, &found, Instant::now());
+            outbox.observe(Scope::Machines, &excuse_planned(store, &found), Instant::now());
         }
         *self.exported.problems.lock() = found.items.iter().map(|it| (it.check, it.subject.clone())).collect();
 
