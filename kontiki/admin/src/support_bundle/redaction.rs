@@ -23,14 +23,18 @@ static SHAPES: LazyLock<Vec<Regex>> = LazyLock::new(|| {
         // PEM, and refusals that may repeat what an object holds.
         r"(?s)()-----BEGIN.*",
         r"(denied (?:the )?request|is invalid): .*",
-        // Errors quote the input that they refuse.
+        // Errors quote the input that they refuse. If that has several lines, the first has an odd number of quotes.
+        r#"(?m)^([^"\n]*)"[^"\n]*(?:"[^"\n]*"[^"\n]*)*$"#,
         r#"()(?:".*"|\B'.*'\B)"#,
         // A URL with a user part, and the path and query of any other.
         r"(://)\S*@\S*",
         r"(://[^/?#\s]*[/?#])\S+",
+        r"(\?)\w+=\S*",
         r"(?i)((?:token|pass|secret|key|credential)\w*=|bearer |basic )\S+",
-        // Join tokens, JWTs, recovery keys, and anything else that is long enough to be a key.
+        // Join tokens, JWTs, recovery keys, bootstrap tokens, keys in base64, and anything else that is long enough to be a key.
         r"()(?:kontiki1\.|eyJ|AGE-SECRET-KEY-)\S+",
+        r"()\b[a-z0-9]{6}\.[a-z0-9]{16}\b",
+        r"()[A-Za-z0-9+/]{42,}=",
         r"()[A-Za-z0-9+=]{40,}",
     ];
     patterns.iter().map(|pattern| Regex::new(pattern).expect("the patterns are valid")).collect()
@@ -122,9 +126,13 @@ mod tests {
             "eyJhbGciOiJFUzI1NiJ9.PLANTED.signature",
             "AGE-SECRET-KEY-1PLANTED",
             "0123456789012345678901234567890123PLANTED",
+            "01234567890123456/PLANTED/01234567890123456=",
+            r#"cannot parse "a.yaml" at "PLANTED"#,
+            "/exec/shop/web/app?command=PLANTED",
         ] {
             assert!(!scrub(text).contains("PLANTED"), "{}", scrub(text));
         }
+        assert_eq!(scrub("abcdef.0123456789abcdef"), HIDDEN);
     }
 
     #[test]
