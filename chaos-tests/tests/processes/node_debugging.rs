@@ -131,6 +131,13 @@ fn exec_passes_streams_and_exit_code(cluster: &Cluster) {
     let said = run(exec.stdin(input.reopen().expect("the input opens")));
     assert!(said.code == Some(3) && said.out == "one two" && said.err.starts_with("a&b\n"), "{said:?}");
 
+    // This is more than all buffers on the way hold, so the input and the output have to flow at once.
+    let large = "x".repeat(16 << 20);
+    fs::write(input.path(), &large).expect("the input is written");
+    let mut exec = node_command(cluster, &["exec", "-i", "talker", "--", "cat"]);
+    let said = run(exec.stdin(input.reopen().expect("the input opens")));
+    assert!(said.success && said.out == large, "{} bytes came back: {}", said.out.len(), said.err);
+
     // The terminal's size arrives after the program has started.
     let inner = r#"until [ "$(stty size)" = "43 132" ]; do sleep 0.1; done; echo resized"#;
     let exec = format!("'{}' node --dir '{}' exec -it talker", program().display(), cluster.dir().display());

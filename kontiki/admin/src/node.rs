@@ -99,7 +99,7 @@ pub async fn run(args: &NodeArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
             let tail = tail.map_or_default(|lines| format!("&tailLines={lines}"));
             let path = format!("/containerLogs/{}?follow={follow}&previous={previous}{tail}", container.find(&pods)?);
             let log = agent.send(Request::get(path).body(Body::empty())?).await?.into_body().into_data_stream();
-            match exec::print(Some(StreamReader::new(log.map_err(io::Error::other))), io::stdout()).await {
+            match exec::print(StreamReader::new(log.map_err(io::Error::other))).await {
                 // The reader has seen enough, as `head` has.
                 Err(error) if error.kind() == ErrorKind::BrokenPipe => {}
                 result => result.context("the log broke off")?,

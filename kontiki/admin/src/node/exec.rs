@@ -4,18 +4,29 @@ use std::io::{self, Read as _, Write};
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Args;
-use http::{Request, Uri};
-use k8s_openapi::api::core::v1::Pod;
-use kube::api::{Api, AttachParams, AttachedProcess, TerminalSize};
+use futures_util::{SinkExt as _, StreamExt as _};
+use http::Request;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Status;
+use kube::client::{Body, Connection};
 use rustix::termios::{self, OptionalActions, Termios};
+use serde_json::json;
 use tokio::{
-    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
+    io::{AsyncRead, AsyncReadExt as _},
     signal::unix::{SignalKind, signal},
+    sync::mpsc,
 };
 
 use crate::local_service::LocalService;
 
 const PIECE_BYTES: usize = 8192;
+
+// The channels of the protocol `v5.channel.k8s.io`. Each message begins with one.
+const STDIN: u8 = 0;
+const STDOUT: u8 = 1;
+const STDERR: u8 = 2;
+const STATUS: u8 = 3;
+const RESIZE: u8 = 4;
+const CLOSE: u8 = 255;
 
 #[derive(Args, Clone, Debug)]
 pub(super) struct ProgramArgs {
@@ -38,23 +49,39 @@ pub struct ProgramFailed(pub u8);
 /// `container` is `NAMESPACE/POD/CONTAINER`.
 pub(super) async fn run(agent: LocalService, container: &str, args: &ProgramArgs) -> Result<()> {
     let _terminal = args.tty.then(RawTerminal::enter).transpose()?;
-    let mut process = start(agent, container, args).await?;
-    if let Some(input) = process.stdin() {
-        forward_input(input);
-    }
-    if let Some(mut sizes) = process.terminal_size() {
-        let mut changes = signal(SignalKind::window_change())?;
-        tokio::spawn(async move {
-            while let Ok(size) = termios::tcgetwinsize(io::stdin()) {
-                sizes.try_send(TerminalSize { width: size.ws_col, height: size.ws_row }).ok();
-                changes.recv().await;
+    let (mut to_agent, mut from_agent) = connect(agent, container, args).await?.into_stream().split();
+
+    // A program may read no more until its output is taken, so a task of its own sends. kube's `exec` does both in one, and hangs.
+    let (sender, mut messages) = mpsc::channel::<Vec<u8>>(1);
+    tokio::spawn(async move {
+        while let Some(message) = messages.recv().await {
+            if to_agent.send(message.into()).await.is_err() {
+                break;
             }
-        });
+        }
+    });
+    if args.tty {
+        forward_sizes(sender.clone())?;
+    }
+    if args.stdin {
+        forward_input(sender);
     }
 
-    let status = process.take_status().context("the program has no status")?;
-    tokio::try_join!(print(process.stdout(), io::stdout()), print(process.stderr(), io::stderr()))?;
-    let status = status.await.context("the connection to the agent broke before the program exited")?;
+    while let Some(Ok(message)) = from_agent.next().await {
+        if !message.is_binary() {
+            continue;
+        }
+        match message.into_data().split_first() {
+            Some((&STDOUT, piece)) => pass_on(piece, io::stdout())?,
+            Some((&STDERR, piece)) => pass_on(piece, io::stderr())?,
+            Some((&STATUS, status)) => return outcome(serde_json::from_slice(status)?),
+            _ => {}
+        }
+    }
+    bail!("the connection to the agent broke before the program exited")
+}
+
+fn outcome(status: Status) -> Result<()> {
     if status.status.as_deref() == Some("Success") {
         return Ok(());
     }
@@ -67,47 +94,62 @@ pub(super) async fn run(agent: LocalService, container: &str, args: &ProgramArgs
     }
 }
 
-/// The agent speaks the protocol of `pods/exec`, so kube's client only needs the kubelet's path and parameters.
-async fn start(agent: LocalService, container: &str, args: &ProgramArgs) -> Result<AttachedProcess> {
+async fn connect(agent: LocalService, container: &str, args: &ProgramArgs) -> Result<Connection> {
     let ProgramArgs { stdin, tty, command } = args;
     let mut query = url::form_urlencoded::Serializer::new(String::new());
     let words = query.extend_pairs(command.iter().map(|word| ("command", word))).finish();
-    let uri = Uri::try_from(format!("/exec/{container}?input={stdin}&output=true&error=true&tty={tty}&{words}"))?;
+    let path = format!("/exec/{container}?input={stdin}&output=true&error=true&tty={tty}&{words}");
 
-    let redirect = tower::service_fn(move |mut request: Request<kube::client::Body>| {
-        *request.uri_mut() = uri.clone();
+    let socket = tower::service_fn(move |request: Request<Body>| {
         let agent = agent.clone();
         async move { agent.send(request).await }
     });
-    let pods: Api<Pod> = Api::default_namespaced(kube::Client::new(redirect, "default"));
-    let streams = AttachParams::default().stdin(*stdin).tty(*tty).stderr(!tty);
-    pods.exec("pod", command, &streams).await.map_err(|error| match error {
+    let request = Request::get(path).body(Vec::new())?;
+    kube::Client::new(socket, "default").connect(request).await.map_err(|error| match error {
         kube::Error::Service(refusal) => anyhow!(refusal),
         other => other.into(),
     })
 }
 
+fn forward_sizes(messages: mpsc::Sender<Vec<u8>>) -> io::Result<()> {
+    let mut changes = signal(SignalKind::window_change())?;
+    tokio::spawn(async move {
+        while let Ok(size) = termios::tcgetwinsize(io::stdin()) {
+            let size = json!({ "Width": size.ws_col, "Height": size.ws_row }).to_string();
+            messages.send(message_on(RESIZE, size.as_bytes())).await.ok();
+            changes.recv().await;
+        }
+    });
+    Ok(())
+}
+
 /// A read of the standard input cannot be cancelled, so it has a thread for which nobody waits.
-fn forward_input(mut input: impl AsyncWrite + Unpin + Send + 'static) {
-    let runtime = tokio::runtime::Handle::current();
+fn forward_input(messages: mpsc::Sender<Vec<u8>>) {
     std::thread::spawn(move || {
         let mut piece = [0; PIECE_BYTES];
         while let Ok(count @ 1..) = io::stdin().read(&mut piece) {
-            runtime.block_on(input.write_all(&piece[..count]))?;
+            messages.blocking_send(message_on(STDIN, &piece[..count]))?;
         }
-        runtime.block_on(input.shutdown())
+        messages.blocking_send(message_on(CLOSE, &[STDIN]))
     });
 }
 
+fn message_on(channel: u8, content: &[u8]) -> Vec<u8> {
+    [[channel].as_slice(), content].concat()
+}
+
 /// Passes each piece on as it arrives.
-pub(super) async fn print(from: Option<impl AsyncRead + Unpin>, mut to: impl Write) -> io::Result<()> {
-    let Some(mut from) = from else { return Ok(()) };
+pub(super) async fn print(mut from: impl AsyncRead + Unpin) -> io::Result<()> {
     let mut piece = vec![0; PIECE_BYTES];
     while let count @ 1.. = from.read(&mut piece).await? {
-        to.write_all(&piece[..count])?;
-        to.flush()?;
+        pass_on(&piece[..count], io::stdout())?;
     }
     Ok(())
+}
+
+fn pass_on(piece: &[u8], mut to: impl Write) -> io::Result<()> {
+    to.write_all(piece)?;
+    to.flush()
 }
 
 /// Until it is dropped, every key goes to the program, even Ctrl-C. It holds the terminal's previous mode.
