@@ -19,7 +19,10 @@ use kontiki_pki::{
     records::{self, TOKENS},
 };
 
-use super::{Plan, args::InstallArgs};
+use super::{
+    Plan,
+    args::{InstallArgs, SecretArgs},
+};
 use rendezvous::{Masters, Outcome, Part};
 
 mod rendezvous;
@@ -30,6 +33,29 @@ const MASTER_HOURS: u32 = 1;
 const NODE_HOURS: u32 = 24;
 const NODE_USES: u32 = 100;
 const HAS_CLUSTER: &str = "This machine stays in the cluster that it has";
+
+/// The secrets for the two roles. A node need not have the masters' secret.
+struct Secrets {
+    master: Option<Secret>,
+    node: Secret,
+}
+
+impl Secrets {
+    /// Reads each flag once, since its file may be a pipe. Returns `None` if neither is given.
+    fn read(flags: &SecretArgs) -> Result<Option<Self>> {
+        let master = flags.secret.as_deref().map(Secret::from_flag).transpose().context("--secret")?;
+        let agent = flags.agent_secret.as_deref().map(Secret::from_flag).transpose().context("--agent-secret")?;
+        if let (Some(master), Some(agent)) = (&master, &agent) {
+            ensure!(
+                master.id(Role::Master) != agent.id(Role::Master),
+                "--agent-secret equals --secret, so it would admit masters too: make another with `openssl rand -hex 32`"
+            );
+        }
+
+        let node = agent.or_else(|| master.clone());
+        Ok(node.map(|node| Self { master, node }))
+    }
+}
 
 /// What the first master needs to admit the other machines.
 pub(super) struct Unattended {
@@ -42,14 +68,12 @@ impl Unattended {
     /// Waits for the cluster if there is a secret, and rewrites `args`. Only the first master gets a result.
     pub(super) async fn prepare(args: &mut InstallArgs, say: &mut dyn FnMut(&str)) -> Result<Option<Self>> {
         let flags = args.secrets.clone();
-        let Some(node_flag) = flags.agent_secret.as_ref().or(flags.secret.as_ref()) else {
+        let Some(Secrets { master: master_secret, node: node_secret }) = Secrets::read(&flags)? else {
             let is_list = args.given.get("join").is_some_and(|join| join.contains(','));
             ensure!(!is_list, "several addresses in --join need --secret: with --token, give one");
             ensure!(flags.join_timeout.is_none(), "--join-timeout needs --secret: add that, or leave it out");
             return Ok(None);
         };
-        let master_secret = flags.secret.as_deref().map(Secret::from_flag).transpose().context("--secret")?;
-        let node_secret = Secret::from_flag(node_flag).context("--agent-secret")?;
         let limit = flags.join_timeout.unwrap_or(DEFAULT_TIMEOUT);
 
         let (masters, plan) = take_masters(args)?;
@@ -146,5 +170,37 @@ impl Outcome {
                 set(args, "token", token.to_string());
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{io::Write as _, os::fd::AsRawFd as _};
+
+    use super::*;
+
+    const SECRET: &str = "3f9c0b7e5a1d48c2b6e07f93d4a8215c";
+
+    #[test]
+    fn a_secret_from_a_pipe_serves_both_roles() {
+        let (reader, mut writer) = std::io::pipe().unwrap();
+        writer.write_all(SECRET.as_bytes()).unwrap();
+        drop(writer);
+        let secret = Some(format!("@/proc/self/fd/{}", reader.as_raw_fd()));
+
+        let secrets = Secrets::read(&SecretArgs { secret, ..SecretArgs::default() }).unwrap().unwrap();
+
+        assert_eq!(secrets.master.unwrap().id(Role::Node), secrets.node.id(Role::Node));
+    }
+
+    #[test]
+    fn the_secret_for_nodes_must_differ_from_that_for_masters() {
+        let flags = SecretArgs {
+            secret: Some(SECRET.to_owned()),
+            agent_secret: Some(SECRET.to_uppercase()),
+            join_timeout: None,
+        };
+        let refusal = Secrets::read(&flags).err().expect("a refusal").to_string();
+        assert!(refusal.contains("would admit masters") && !refusal.contains(SECRET), "{refusal}");
     }
 }

@@ -62,6 +62,7 @@ pub enum NoToken {
 }
 
 /// A secret that an administrator has chosen.
+#[derive(Clone)]
 pub struct Secret(hmac::Key);
 
 impl Secret {
