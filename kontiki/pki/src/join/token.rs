@@ -28,7 +28,7 @@ use crate::{
 /// Prefix and version of the format.
 const PREFIX: &str = "kontiki1";
 /// A wrong ID and a wrong secret get the same refusal.
-const UNKNOWN: &str = "the token is not known here: create a new one with `kontiki token create` on a master";
+const UNKNOWN: &str = "the token is not known here: create a new one with `kontiki token create`";
 
 /// The role that a join token grants. A release that does not know a role cannot read the record, and so refuses the token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
@@ -150,11 +150,10 @@ impl Token {
         let same = hash(self.secret.as_bytes()) == record.secret_hash;
         ensure!(same, UNKNOWN);
         record.role.admit(role)?;
-        ensure!(
-            now < record.expires,
-            "the token has expired: create a new one with `kontiki token create` on a master"
-        );
-        ensure!(record.uses_left > 0, "the token is used up: create a new one with `kontiki token create` on a master");
+
+        let fix = format!("join with a --token from `kontiki token create --role {role}`");
+        ensure!(now < record.expires, "the token has expired: {fix}");
+        ensure!(record.uses_left > 0, "the token is used up: {fix}");
         Ok(())
     }
 }

@@ -140,6 +140,13 @@ fn a_secret_may_be_in_a_file_as_editors_save_it() {
 }
 
 #[test]
+fn a_master_whose_secret_is_used_up_learns_which_token_it_needs() {
+    let token = secret(OURS).token(Role::Master, "hash");
+    let refusal = token.check(&token.record(Role::Master, 1, 0), Role::Master, 0).unwrap_err().to_string();
+    assert!(refusal.contains("--token from `kontiki token create --role master`"), "{refusal}");
+}
+
+#[test]
 fn format_44_admits_its_secret_for_one_role_in_one_cluster() {
     let stored = include_str!("../../../../../testing/fixtures/format-44/token.json");
     let record: Record = serde_json::from_str(stored).unwrap();
