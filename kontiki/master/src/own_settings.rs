@@ -7,7 +7,7 @@ use apimachinery::text::printable;
 use kontiki_pki::{
     identity::Master,
     join::{
-        client::{self, Refused},
+        client,
         preview::{self, Preview},
         token::{Role, Token},
     },
@@ -43,16 +43,13 @@ pub fn check_restart(args: &ServerArgs) -> Result<()> {
 
 /// The settings of the cluster at `url`. Fails if this machine's flags contradict them.
 ///
-/// A tie-breaker gets none, and a master of 0.5.0 has none to give. A token that is refused is left to the join itself.
+/// A tie-breaker gets none, and a master of 0.5.0 has none to give.
 pub(crate) async fn of_cluster(args: &ServerArgs, url: &str, token: &Token) -> Result<Option<Values>> {
     if args.tie_breaker {
         return Ok(None);
     }
     let request = preview::Request { token: token.to_string(), role: Role::Master };
-    let preview: Preview = match client::post(url, preview::PATH, token, &request).await {
-        Err(error) if error.is::<Refused>() => return Ok(None),
-        preview => preview?,
-    };
+    let preview: Preview = client::post(url, preview::PATH, token, &request).await?;
     let Some(cluster) = preview.shared_settings.map(serde_json::from_value).transpose()? else { return Ok(None) };
 
     let found = differences(("the cluster", &cluster), ("this machine", &changed(&cluster, &of(args).values)));

@@ -25,13 +25,15 @@ pub(crate) const ROW: &str = "/kontiki/settings/cluster";
 /// Until the cluster has that row: the settings of each master, by its member ID.
 const OFFERS: &str = "/kontiki/settings/masters/";
 const FORMAT: u8 = 39;
+/// The settings that decide who may do what, and record it.
+const POLICY_PREFIXES: [&str; 5] = ["audit-", "authentication-", "authorization-", "enable-admission-plugins", "oidc-"];
 /// Masters of a lower level would not follow the row, and an upgrade can return to them until this level is committed.
 pub(crate) const FEATURE_LEVEL: u32 = 3;
 
 /// The value of [`ROW`].
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Stored {
-    /// A restored cluster has another ID, and takes the masters' settings from its own master.
+    /// A restored cluster has another ID, and takes most of the masters' settings from its own master.
     cluster: u64,
     pub(crate) revision: i64,
     pub(crate) values: Values,
@@ -91,8 +93,8 @@ impl SharedSettings {
             return Ok(Wanted { revision, values });
         }
         let restored = self.read::<Stored>(ROW)?.map(|(_, stored)| stored.values);
-        let mut values = restored.unwrap_or_else(|| self.of_first_machine.clone());
-        values.retain(|key, _| Scope::Nodes.has(key) && !Scope::Masters.has(key));
+        let mut values = restored.unwrap_or_else(|| Scope::Nodes.select(self.of_first_machine.clone()));
+        values.retain(|key, _| outlasts_restore(key));
         values.extend(self.keeper.running());
         Ok(Wanted { revision: 0, values })
     }
@@ -198,6 +200,12 @@ impl SharedSettings {
     }
 }
 
+/// A copy of a cluster must not claim its original's addresses, backups or receivers, but it enforces the same rules.
+fn outlasts_restore(key: &str) -> bool {
+    let is_policy = POLICY_PREFIXES.iter().any(|prefix| key.starts_with(prefix));
+    is_policy || Scope::Nodes.has(key) && !Scope::Masters.has(key)
+}
+
 fn offer_row(member_id: u64) -> String {
     format!("{OFFERS}{member_id:016x}")
 }
@@ -226,6 +234,14 @@ mod tests {
         let stored: Stored = serde_json::from_slice(&master_key::open(&[1; 32], ROW, FORMAT, &row).unwrap()).unwrap();
         check_form(&stored.values).unwrap();
         assert_eq!(Vec::from_iter(Scope::Nodes.select(stored.values).into_keys()), ["private-registry"]);
+    }
+
+    #[test]
+    fn a_restore_keeps_the_policies_and_claims_nothing() {
+        assert!(
+            ["audit-policy-file", "enable-admission-plugins", "private-registry"].into_iter().all(outlasts_restore)
+        );
+        assert!(!["api-vip", "backup-to", "alert-to", "load-balancer-pool"].into_iter().any(outlasts_restore));
     }
 
     #[test]

@@ -20,7 +20,9 @@ pub(super) fn judge(report: Option<&BackupReport>, is_local: bool) -> Vec<Findin
             Finding::warning(NAME, last, "correct the failure below")
         }
         true => Finding::ok(NAME, last),
-        false => Finding::warning(NAME, last, "give every master --backup-to, with a bucket or a mounted directory"),
+        false => {
+            Finding::warning(NAME, last, "run `kontiki config set backup-to=...` with a bucket or a mounted directory")
+        }
     };
     [state].into_iter().chain(report.problems.iter().map(finding)).collect()
 }
