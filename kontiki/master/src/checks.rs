@@ -1,11 +1,14 @@
 //! Checks of a master's flags, before anything is written or joined.
 
+use std::fs;
+
 use anyhow::{Context as _, Result, bail};
 use apiserver::{AdmissionOptions, RuntimeConfig};
 use controllers::load_balancer::Pool;
 use kontiki_pki::identity::Master;
+use kontiki_upgrade::settings::{flags, keeper::Keeper};
 
-use crate::{address, alerts::Receivers, api_vip, args::ServerArgs, creation::check_pool};
+use crate::{address, alerts::Receivers, api_vip, args::ServerArgs, creation::check_pool, own_settings};
 
 /// Finds mistakes before anything is written or joined.
 pub fn check_flags(args: &ServerArgs) -> Result<()> {
@@ -29,6 +32,23 @@ pub fn check_flags(args: &ServerArgs) -> Result<()> {
         bail!("--api-port, --client-port and --peer-port must differ");
     }
     Ok(())
+}
+
+/// Fails if an existing master would not start with these arguments and the settings that it inherits.
+pub fn check_restart(args: &ServerArgs) -> Result<()> {
+    // A start ignores what a tie-breaker does not need.
+    if Master::load(&args.dir)?.is_none_or(|master| master.tie_breaker) {
+        return Ok(());
+    }
+
+    let dir = args.dir.join("settings.next");
+    let checked = Keeper::new(&args.dir).preview(own_settings::of(args), &dir).and_then(|flags| {
+        let mut next: ServerArgs = flags::parse(&flags)?;
+        next.tie_breaker = false;
+        check_flags(&next)
+    });
+    drop(fs::remove_dir_all(&dir));
+    checked
 }
 
 /// Whether a master is a tie-breaker is decided when it joins.

@@ -52,13 +52,12 @@ pub use args::{BackupArgs, BucketArgs, CLUSTER_CIDR, MasterArgs, SERVICE_CIDR, S
 pub use backups::routes::{Backups, ListedBackup, recovery_key_file};
 pub use backups::{BACKUPS_DIR, hold_uploads};
 pub use certificates::renew_authorities;
-pub use checks::{check_access_flags, check_flags};
+pub use checks::{check_access_flags, check_flags, check_restart};
 pub use creation::{RangeChoice, choose_ranges};
 pub use creation::{check_pool, check_unchanged, describe, ensure_empty, save};
 pub use first_tokens::FIRST_MASTER_TOKEN_USES;
 pub use manifests::MANIFESTS_DIR;
 pub use origin::origin_row;
-pub use own_settings::check_restart;
 pub use rejoin::{must_rejoin, other_apis, other_stores};
 pub use scheduler_config::SchedulerConfig;
 pub use server::{own_master, rejoin_with_token, run};

@@ -1,44 +1,18 @@
 //! The shared settings among a master's own flags, and how a new master takes over those of its cluster.
 
-use std::fs;
-
 use anyhow::{Result, ensure};
 use apimachinery::text::printable;
-use kontiki_pki::{
-    identity::Master,
-    join::{
-        client,
-        preview::{self, Preview},
-        token::{Role, Token},
-    },
+use kontiki_pki::join::{
+    client,
+    preview::{self, Preview},
+    token::{Role, Token},
 };
-use kontiki_upgrade::settings::{
-    Scope, Values, changed, differences,
-    flags::{self, Own},
-    keeper::Keeper,
-};
+use kontiki_upgrade::settings::{Scope, Values, changed, differences, flags::Own, keeper::Keeper};
 
-use crate::{args::ServerArgs, checks::check_flags, settings::read_setting_file};
+use crate::{args::ServerArgs, settings::read_setting_file};
 
 pub(crate) fn of(args: &ServerArgs) -> Own {
     Own::of::<ServerArgs>(&args.given, Scope::Masters, read_setting_file)
-}
-
-/// Fails if an existing master would not start with these arguments and the settings that it inherits.
-pub fn check_restart(args: &ServerArgs) -> Result<()> {
-    // A start ignores what a tie-breaker does not need.
-    if Master::load(&args.dir)?.is_none_or(|master| master.tie_breaker) {
-        return Ok(());
-    }
-
-    let dir = args.dir.join("settings.next");
-    let checked = Keeper::new(&args.dir).preview(of(args), &dir).and_then(|flags| {
-        let mut next: ServerArgs = flags::parse(&flags)?;
-        next.tie_breaker = false;
-        check_flags(&next)
-    });
-    drop(fs::remove_dir_all(&dir));
-    checked
 }
 
 /// The settings of the cluster at `url`. Fails if this machine's flags contradict them.

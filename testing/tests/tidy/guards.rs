@@ -39,6 +39,7 @@ const RAW_VALUE_USERS: &[&str] = &[
     "ingress/src/route_table/format.rs",
     "ingress/src/table_watch.rs",
     "kontiki/chaos/src/clients/watchers/kubernetes.rs",
+    "kontiki/inspect/src/why/replicas.rs",
 ];
 
 /// The statements of a file before its tests, without comments and white space.
