@@ -66,6 +66,9 @@ on_machine m1 "echo 'configs: {mirror.test: {auth: {username: a, password: sesam
 on_machine w1 'cd /var/lib/kontiki/agent/settings; grep -q sesame private-registry && ! grep -r -e oidc -e audit .'
 on_machine m3 '! grep -r -l sesame /var/lib/kontiki/server/data'
 
+# A master with inherited settings still finds the cluster's problems.
+kubectl wait clusterstatus/cluster --for=condition=Operational --timeout=2m
+
 # Reboots a machine whose reboot command has run: it stops the services as a shutdown does, and starts them under a new boot ID.
 play_firmware() {
 	local machine role

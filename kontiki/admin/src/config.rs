@@ -21,6 +21,8 @@ use serde_json::Value;
 
 use crate::{rollout, upgrade::masters::Masters};
 
+const FIXED: [&str; 3] = ["cluster-cidr", "cluster-domain", "service-cidr"];
+
 /// The commands of `kontiki config`.
 #[derive(Subcommand, Clone, Debug)]
 pub enum Command {
@@ -92,13 +94,21 @@ pub async fn run(command: Command, say: &mut dyn FnMut(&str)) -> Result<()> {
     };
 
     let masters = connect(target).await?;
+    let before: Overview = masters.get(PATH).await?;
     masters.post(PATH, &changes).await.context("nothing was changed")?;
     say("The cluster applies the settings now, also if you interrupt this command.");
+    changes.iter().for_each(|(key, setting)| say(&describe_change(&before, key, setting)));
     rollout::follow(&masters, say).await?;
 
     let overview: Overview = masters.get(PATH).await?;
     overview.differences.iter().for_each(|difference| say(&format!("note: {}", printable(difference))));
     Ok(())
+}
+
+/// A new value replaces a whole list, so the old one is worth seeing.
+fn describe_change(before: &Overview, key: &str, setting: &Setting) -> String {
+    let old = before.settings.get(key).cloned().unwrap_or_else(|| Setting::default().describe(key));
+    printable(&format!("{key}: {old} -> {}", setting.describe(key)))
 }
 
 fn table(overview: &Overview) -> String {
@@ -121,6 +131,7 @@ fn differences(overview: &Overview) -> String {
 fn shared_flag(key: &str) -> Result<Arg> {
     let flags = BTreeMap::from_iter(Service::ALL.into_iter().flat_map(Service::flags));
     let flag = flags.get(key).with_context(|| kontiki_config::unknown_key(key, flags.keys()))?;
+    ensure!(!FIXED.contains(&key), "{key} is chosen with --init, and cannot change; `kontiki server --help` says more");
     ensure!(is_shared(key), "{key} is a setting of each machine: write it into that machine's configuration file");
     Ok(flag.clone())
 }
@@ -130,6 +141,8 @@ fn read(assignments: &[String]) -> Result<Values> {
     let mut given: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for assignment in assignments {
         let (key, word) = assignment.split_once('=').context("write each setting as KEY=VALUE, or as KEY=true")?;
+        // An unset variable of a shell must not turn off auditing.
+        ensure!(!word.is_empty(), "{key:?} has an empty value; `kontiki config unset` restores a default");
         given.entry(key).or_default().push(word.to_owned());
     }
 
@@ -190,10 +203,21 @@ mod tests {
             ("pod-routing=sideways", "vxlan"),
             ("audit-policy-file=/no/such/file", "cannot read /no/such/file"),
             ("rebalance-replicas", "KEY=true"),
+            ("audit-policy-file=", "config unset"),
+            ("cluster-cidr=10.1.0.0/16", "cannot change"),
         ] {
             let refusal = format!("{:#}", read(&[assignment.to_owned()]).unwrap_err());
             assert!(refusal.contains(fix), "{assignment}: {refusal}");
         }
+    }
+
+    #[test]
+    fn a_change_shows_the_value_that_it_replaces_and_no_credential() {
+        let settings = [("tls-san".to_owned(), "a.test".to_owned())].into();
+        let before = Overview { settings, differences: Vec::new(), revealed: None };
+        let new = Setting::of_words(vec!["b.test".to_owned()]);
+        assert_eq!(describe_change(&before, "tls-san", &new), "tls-san: a.test -> b.test");
+        assert_eq!(describe_change(&before, "alert-to", &new), "alert-to: (the default) -> (hidden)");
     }
 
     #[test]

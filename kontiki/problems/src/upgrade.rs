@@ -32,7 +32,8 @@ pub(super) async fn check_rollout(kube: &kube::Client) -> Option<Finding> {
     }
     let stopped = status.rollout.filter(|plan| plan.phase == rollout::Phase::Stopped)?;
     let message = apimachinery::text::printable(&format!("the {} has stopped: {}", stopped.action, stopped.failure?));
-    Some(Finding::failed("rollout", message, "`kontiki restart --status` says how to go on"))
+    let command = if stopped.action == rollout::Action::Reboot { "reboot" } else { "restart" };
+    Some(Finding::failed("rollout", message, format!("`kontiki {command} --status` says how to go on")))
 }
 
 pub(super) fn judge(Summary { verdict, message, fix, .. }: Summary) -> Finding {

@@ -233,11 +233,13 @@ pub fn decide(
         bail!("there is no machine {unknown:?}; `kontiki status` lists them");
     }
 
+    let is_resumed = open.is_some();
     let mut plan = match open {
         None => Rollout { pending: participants(action, &options, facts), ..fresh },
         Some(open) => open.resumed(action, &options, fresh.id)?,
     };
     plan.pending.retain(|service| !options.skipped.contains(service.name()));
+    ensure!(is_resumed || !plan.pending.is_empty(), "--skip leaves no machine for the {action}");
     for service in &plan.pending {
         let name = service.name();
         let problem = match facts.report(service) {
@@ -300,7 +302,8 @@ impl Rollout {
         ensure!(self.action == action && self.phase != Phase::Cancelling, "{}", self.summary());
         ensure!(
             self.options.machines == options.machines,
-            "a {action} of other machines is open: repeat its command, or end it with `kontiki {action} --cancel`"
+            "a {action} of other machines is open: repeat `{}`, or end it with `kontiki {action} --cancel`",
+            self.command()
         );
         if self.phase == Phase::Stopped {
             self.turn = self.turn.map(|turn| Turn { id: revision, is_ordered: false, ..turn });
@@ -438,6 +441,12 @@ impl Rollout {
         }
     }
 
+    /// The command that resumes a restart or a reboot.
+    fn command(&self) -> String {
+        let machines = String::from_iter(self.options.machines.iter().map(|name| format!(" {name}")));
+        format!("kontiki {}{machines}", self.action)
+    }
+
     /// The state for people, with what the administrator can do.
     pub fn summary(&self) -> String {
         let action = self.action;
@@ -448,7 +457,8 @@ impl Rollout {
                 format!("the {action} has stopped: {why}. Fix that, and repeat `kontiki config set` with any setting.")
             }
             (Phase::Stopped, Some(why)) => format!(
-                "the {action} has stopped: {why}. Repeat `kontiki {action}` to resume it, or add --cancel.{cordoned}"
+                "the {action} has stopped: {why}. Repeat `{}` to resume it, or run `kontiki {action} --cancel`.{cordoned}",
+                self.command()
             ),
             (Phase::Finished, Some(why)) => format!("the {action} was taken back: {why}"),
             (Phase::Finished, None) => format!("The {action} is complete."),

@@ -74,7 +74,10 @@ pub(super) async fn user(admin: &Admin, name: &str) -> Result<String> {
         "the user is revoked, but certificates from recent signing requests may still work: repeat the command on a \
          master whose clock is right",
     )?;
-    Ok(format!("All certificates issued to {name:?} so far are revoked. `kontiki kubeconfig` issues a new one."))
+    Ok(format!(
+        "All certificates issued to {name:?} so far are revoked; the cluster cannot tell whether there are any, so check the spelling. \
+         `kontiki kubeconfig` issues a new one."
+    ))
 }
 
 pub(super) async fn certificate(admin: &Admin, pem: &str) -> Result<String> {

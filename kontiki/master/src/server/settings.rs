@@ -24,6 +24,7 @@ pub(super) fn resolve(own: ServerArgs, keeper: &Keeper) -> Result<ServerArgs> {
         false => {
             let mut args: ServerArgs = flags::parse(&flags)?;
             args.backup.saved_flags = own.backup.saved_flags;
+            args.analysis = own.analysis;
             args.dir = own.dir;
             args.tie_breaker = own.tie_breaker;
             args

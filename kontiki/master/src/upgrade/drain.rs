@@ -72,7 +72,11 @@ async fn evict(kube: &kube::Client, pod: &Pod) -> Result<()> {
     let eviction = json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": { "name": name }, "deleteOptions": options });
     let request = http::Request::post(path).header(http::header::CONTENT_TYPE, "application/json");
     match kube.request::<Value>(request.body(serde_json::to_vec(&eviction)?)?).await {
-        Err(kube::Error::Api(status)) => anyhow::bail!("{}", status.message),
+        Err(kube::Error::Api(status)) => {
+            // Only the cause names the disruption budget.
+            let cause = status.details.as_ref().and_then(|details| details.causes.first());
+            anyhow::bail!("{}", cause.map_or(&status.message, |cause| &cause.message).trim_end_matches('.'))
+        }
         evicted => Ok(evicted.map(drop)?),
     }
 }

@@ -173,6 +173,22 @@ fn a_reboot_that_cannot_work_is_refused_before_anything_changes() {
 }
 
 #[test]
+fn a_stopped_reboot_names_the_command_that_resumes_it() {
+    let mut cluster = Cluster::new();
+    let reboot = |options| Request::Start(Action::Reboot, options);
+    let of_w1 = Options { machines: ["w1".to_owned()].into(), ..options() };
+    let of_nobody = Options { skipped: of_w1.machines.clone(), ..of_w1.clone() };
+    assert!(cluster.request(reboot(of_nobody.clone()), &[]).unwrap_err().contains("leaves no machine"));
+
+    cluster.deaf = vec!["w1"];
+    cluster.request(reboot(of_w1), &[]).unwrap();
+    cluster.run(600);
+    assert!(cluster.plan.as_ref().unwrap().summary().contains("Repeat `kontiki reboot w1`"));
+    assert!(cluster.request(reboot(options()), &[]).unwrap_err().contains("repeat `kontiki reboot w1`"));
+    assert_eq!(cluster.request(reboot(of_nobody), &[]), Ok(()));
+}
+
+#[test]
 fn settings_reach_those_that_need_them_and_are_taken_back_once() {
     let mut cluster = Cluster::new();
     cluster.reports().take(3).for_each(|report| report.is_outdated = true);
