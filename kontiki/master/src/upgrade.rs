@@ -96,7 +96,8 @@ pub(crate) async fn order_for(store: &Store, service: &Service, report: Option<&
     }
     let Some(plan) = stored_plan(store)? else { return Ok(None) };
     if let Some(report) = report.filter(|report| report.attempt == plan.attempt && plan.phase.is_open()) {
-        let (key, value) = (report_row(REPORTS, service), serde_json::to_vec(report)?);
+        let key = report_row(REPORTS, service);
+        let value = serde_json::to_vec(report)?;
         if store.view().get(key.as_bytes()).is_none_or(|row| row.value != value) {
             records::write(store, vec![records::put(&key, value)]).await?;
         }

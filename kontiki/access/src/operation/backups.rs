@@ -23,7 +23,7 @@ pub const SAVE_TIMEOUT: Duration = Duration::from_secs(3600);
 pub struct Outcome {
     /// The name of the master that was to make it.
     pub master: String,
-    /// Its report afterwards.
+    /// That master's report after the attempt.
     pub record: Record,
 }
 
@@ -37,7 +37,8 @@ pub async fn report(admin: &Admin) -> Result<Option<Record>> {
 
 /// Has the master make a backup, and waits until it is in all its locations.
 pub(super) async fn save(admin: &Admin) -> Result<Outcome> {
-    let (name, started) = (&admin.via.master.name, Instant::now());
+    let name = &admin.via.master.name;
+    let started = Instant::now();
     let request = row(REQUESTS, admin.via.master.member_id);
     admin.write(vec![records::put(&request, "")]).await?;
     while admin.get(&request).await?.is_some() {

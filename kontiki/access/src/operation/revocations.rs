@@ -21,7 +21,8 @@ use crate::{admin::Admin, culprits::GroupReport, output::List, target::Target};
 async fn check_clock(admin: &Admin) -> Result<()> {
     let name = &admin.via.master.name;
     let target = Target { access: admin.access.clone(), masters: vec![(name.clone(), admin.url())] };
-    let (culprits, clock) = (GroupReport::gather(&target).await?.culprits, Symptom::Clock { ahead_seconds: 0 }.name());
+    let culprits = GroupReport::gather(&target).await?.culprits;
+    let clock = Symptom::Clock { ahead_seconds: 0 }.name();
     match culprits.into_iter().find(|it| it.machine == *name && it.symptom == clock) {
         Some(culprit) => bail!(culprit.message),
         None => Ok(()),
@@ -132,7 +133,8 @@ pub(super) async fn list(admin: &Admin) -> Result<List<Revocation>> {
     for (kind, prefix) in [("node", revocation::NODES), ("user", revocation::USERS), ("certificate", revocation::KEYS)]
     {
         for row in admin.range(records::all(prefix)).await? {
-            let (record, name) = (records::revocation(&row)?, records::name_of(&row, prefix));
+            let record = records::revocation(&row)?;
+            let name = records::name_of(&row, prefix);
             let revoked = record.revoked_at.map(Timestamp::from_second).transpose()?;
             // A node that has joined has such a row too.
             if revoked.is_some() || record.keys.is_empty() {
